@@ -72,7 +72,7 @@ let package = Package(
     targets: [
         // System libraries: a module map and a shim, no C files.
         library("CFuse"), library("CLZ4"), library("CISAL"), library("CCrypto"),
-        library("CExpat"), library("CXXHash"),
+        library("CExpat"), library("CXXHash"), library("CAIO"),
 
         // Pure: value types without I/O, clock, randomness or locks.
         module("Base", "CISAL", "CCrypto"),
@@ -83,14 +83,14 @@ let package = Package(
         module("Replication", "Base", deque),
         module("Blocks", "Base", "CLZ4"),
         module("Store", "Base", "Blocks"),
-        module("Caching", "Base", "FileTree"),
+        module("ClientPure", "Base", "FileTree", path: "Sources/Client/Pure"),
         module("Wire", "Base"),
         module("Supervisor", "Base", "FileTree", "MasterState", "Placement", "Wire", deque),
         module("S3Protocol", "Base", "CCrypto", "CISAL", "CExpat", "CXXHash"),
 
         // I/O: threads, disks, sockets, and the event loop of a server.
         module("Platform", "Base"),
-        module("Storage", "Base", "Platform", "Store", log),
+        module("Storage", "Base", "Platform", "Store", "CAIO", log),
         module(
             "Transport", "Base", "Platform", "Wire", "CCrypto", log, nioCore, nioPosix, nioHTTP,
             nioSSL),
@@ -105,29 +105,54 @@ let package = Package(
         module(
             "ChunkServer", "Base", "Replication", "Store", "Wire", "Storage", "Transport", "Node",
             log, deque),
+
+        // The client's layers, from the bottom up, and what runs on them.
         module(
-            "Client", "Base", "Platform", "FileTree", "Blocks", "Caching", "Wire", "Transport",
-            log),
+            "ClientSessions", "Base", "Platform", "Wire", "Transport", "ClientPure", log,
+            path: "Sources/Client/Session"),
         module(
-            "Mount", "Base", "Platform", "FileTree", "Wire", "Transport", "Client", "CFuse", log),
+            "ClientMetadata", "Base", "Platform", "FileTree", "Wire", "ClientPure",
+            "ClientSessions", log, path: "Sources/Client/Metadata"),
+        module(
+            "ClientData", "Base", "Platform", "FileTree", "Blocks", "Wire", "Transport",
+            "ClientPure", "ClientSessions", "ClientMetadata", log, path: "Sources/Client/Data"),
+        module(
+            "Client", "Base", "Platform", "FileTree", "Wire", "Transport", "ClientPure",
+            "ClientSessions", "ClientMetadata", "ClientData", log, path: "Sources/Client/Files"),
+        module(
+            "ClientKernel", "Base", "Platform", "ClientPure", "ClientSessions", "ClientMetadata",
+            "ClientData", "Client", path: "Sources/Client/Kernel"),
+        module(
+            "ClientAdmin", "Base", "Platform", "Wire", "ClientPure", "ClientSessions",
+            "ClientMetadata", "ClientData", "Client", path: "Sources/Client/Admin",
+            settings: unoptimized),
+        module(
+            "LayerWorker", "Base", "Platform", "Blocks", "Wire", "ClientSessions", "ClientMetadata",
+            "ClientData", "Client", log),
+        module(
+            "Mount", "Base", "Platform", "FileTree", "Wire", "Transport", "ClientSessions",
+            "ClientData", "Client", "ClientKernel", "CFuse", log),
 
         // The public library, the operator commands, and the program.
         module(
-            "MartletKit", "Base", "Platform", "FileTree", "Wire", "Transport", "Client", log,
-            settings: unoptimized),
-        module("VolumeTools", "Base", "Platform", "Wire", "Client", "MartletKit"),
+            "MartletKit", "Base", "Platform", "FileTree", "Wire", "Transport", "ClientSessions",
+            "ClientData", "Client", log, settings: unoptimized),
         module(
-            "S3Gateway", "Base", "Platform", "FileTree", "Wire", "Transport", "Client",
-            "MartletKit", "S3Protocol", log, deque, nioCore, nioHTTP),
+            "VolumeTools", "Base", "Platform", "Wire", "ClientSessions", "ClientData", "Client",
+            "ClientAdmin", "MartletKit"),
+        module(
+            "S3Gateway", "Base", "Platform", "FileTree", "Wire", "Transport", "ClientSessions",
+            "ClientData", "Client", "MartletKit", "S3Protocol", log, deque, nioCore, nioHTTP),
         module(
             "MartletAdmin", "Base", "Platform", "Placement", "Wire", "Transport", "Node", "Master",
-            "MasterState", "Supervisor", "Client", "MartletKit", "VolumeTools", log,
-            settings: unoptimized),
+            "MasterState", "Supervisor", "ClientSessions", "ClientData", "Client", "ClientAdmin",
+            "MartletKit", "VolumeTools", log, settings: unoptimized),
         program(
             "martlet", "Base", "Platform", "Store", "Wire", "Transport", "Node", "Master",
-            "ChunkServer", "Client", "Mount", "MartletKit", "VolumeTools", "MartletAdmin",
-            "S3Gateway", log, arguments, path: "Sources/martlet",
-            files: ["Page/index.html", "Page/page.css", "Page/page.js"], settings: unoptimized),
+            "ChunkServer", "ClientSessions", "ClientData", "Client", "ClientAdmin", "LayerWorker",
+            "Mount", "MartletKit", "VolumeTools", "MartletAdmin", "S3Gateway", log, arguments,
+            path: "Sources/martlet", files: ["Page/index.html", "Page/page.css", "Page/page.js"],
+            settings: unoptimized),
 
         // The Kubernetes driver without gRPC. Its program is declared below.
         module(
@@ -138,10 +163,10 @@ let package = Package(
         module("DiskModel", "Base", "Store", path: "Tests/DiskModel"),
         module(
             "Simulation", "Base", "Platform", "Consensus", "FileTree", "MasterState", "Replication",
-            "Store", "Wire", "Transport", "Node", "Master", "ChunkServer", "Client", "MartletKit",
+            "Store", "Wire", "Transport", "Node", "Master", "ChunkServer", "ClientSessions",
+            "ClientData", "Client", "ClientKernel", "ClientAdmin", "LayerWorker", "MartletKit",
             "Supervisor", "VolumeTools", "DiskModel", "S3Protocol", "S3Gateway",
-            path: "Tests/Simulation",
-            settings: withoutDebugInfo),
+            path: "Tests/Simulation", settings: withoutDebugInfo),
         module(
             "Exploration", "Base", "Consensus", "MasterState", "Replication",
             path: "Tests/Exploration", settings: withoutDebugInfo),
@@ -152,13 +177,16 @@ let package = Package(
         program("lossyfs", "CFuse", path: "tools/lossyfs"),
         program(
             "bench", "Base", "Platform", "FileTree", "MasterState", "Store", "Wire", "Storage",
-            "Transport", "Client", "DiskModel", "Simulation", log, path: "tools/bench/micro"),
+            "Transport", "ClientSessions", "Client", "DiskModel", "Simulation", log,
+            path: "tools/bench/micro"),
 
         tests("BaseTests", "Base", optimized: true),
         tests("BlocksTests", "Base", "Blocks", optimized: true),
-        tests("CachingTests", "Base", "Caching", optimized: true),
+        tests("ClientPureTests", "Base", "ClientPure", optimized: true),
         tests("ChunkServerTests", "Base", "Store", "Wire", "Node", "ChunkServer", "DiskModel"),
-        tests("ClientTests", "Base", "Platform", "Wire", "Transport", "Client", nioCore, nioPosix),
+        tests(
+            "ClientTests", "Base", "Platform", "Wire", "Transport", "ClientSessions", "ClientData",
+            "Client", "ClientKernel", "ClientAdmin", "LayerWorker", nioCore, nioPosix),
         tests("ClusterTests", "Base", "Platform", "Wire", "MartletKit", "CSIDriver"),
         tests("ConsensusTests", "Base", "Consensus", optimized: true),
         tests("CSIDriverTests", "Base", "MartletKit", "CSIDriver"),

@@ -2,6 +2,7 @@
 
 import Base
 import Client
+import ClientData
 import Glibc
 
 /// An open regular file. It has no position: each read and write names its offset.

@@ -1,7 +1,7 @@
 // The error type of the library and of all commands.
 
 package import Base
-package import Client
+package import ClientSessions
 import Glibc
 import Wire
 

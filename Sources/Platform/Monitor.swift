@@ -16,7 +16,7 @@ package enum LockRank: UInt8, Sendable {
     case walks
     /// The client's `HeldLocks`.
     case fileLocks
-    /// The client's `DelegationCache`, `OpenTable`, `FlushList` and `ExtendQueue`.
+    /// The client's cached directories, `OpenTable`, `FlushList` and `ExtendQueue`.
     case table
     /// One `OpenInode` of the client.
     case inode

@@ -1,5 +1,6 @@
 // Linux's native asynchronous reads (io_submit), for which the C library has no wrappers.
 
+import CAIO
 import Glibc
 
 /// A kernel queue of reads. It is used by one thread at a time.
@@ -23,33 +24,18 @@ package final class AIOContext {
         return result < 0 ? -Int(errno) : result
     }
 
-    /// The layout of `struct iocb` on a little-endian machine.
-    private struct Request {
-        var tag: Int
-        var key: UInt32 = 0
-        var readFlags: UInt32 = 8  // RWF_NOWAIT
-        var opcode: UInt16 = 0  // IOCB_CMD_PREAD
-        var priority: Int16 = 0
-        var file: Int32
-        var buffer: UnsafeMutableRawPointer
-        var length: Int
-        var offset: Int
-        var reserved = 0
-        var flags: UInt32 = 1  // IOCB_FLAG_RESFD
-        var signal: Int32
-    }
-    /// The layout of `struct io_event`. The result is a byte count or a negated errno.
-    typealias Event = (tag: Int, request: Int, result: Int, reserved: Int)
+    /// RWF_NOWAIT, which Swift does not import because it is a cast.
+    private static let noWait: Int32 = 8
 
     /// An eventfd that becomes readable when a read ends.
     let signal: Int32
     private let system: System
     private let handle: Int
     private let depth: Int
-    private let requests: UnsafeMutablePointer<Request>
-    private let batch: UnsafeMutablePointer<UnsafeMutablePointer<Request>>
+    private let requests: UnsafeMutablePointer<iocb>
+    private let batch: UnsafeMutablePointer<UnsafeMutablePointer<iocb>>
     private var batchCount = 0
-    private let events: UnsafeMutablePointer<Event>
+    private let events: UnsafeMutablePointer<io_event>
 
     /// Returns nil if the kernel lacks AIO, forbids it, or has reached `fs.aio-max-nr`.
     init?(depth: Int, system: @escaping System) {
@@ -84,9 +70,15 @@ package final class AIOContext {
 
     /// Adds a read to the next batch. The tag is below `depth`, and unique among unfinished reads.
     func add(tag: Int, file: Int32, _ range: Range<Int>, into buffer: UnsafeMutableRawPointer) {
-        requests[tag] = Request(
-            tag: tag, file: file, buffer: buffer, length: range.count, offset: range.lowerBound,
-            signal: signal)
+        var request = iocb()
+        request.aio_data = UInt64(tag)
+        request.aio_lio_opcode = UInt16(IOCB_CMD_PREAD)
+        request.aio_rw_flags = Self.noWait
+        request.aio_fildes = UInt32(file)
+        request.aio_buf = UInt64(UInt(bitPattern: buffer))
+        (request.aio_offset, request.aio_nbytes) = (Int64(range.lowerBound), UInt64(range.count))
+        (request.aio_flags, request.aio_resfd) = (UInt32(IOCB_FLAG_RESFD), UInt32(signal))
+        requests[tag] = request
         batch[batchCount] = requests + tag
         batchCount += 1
     }
@@ -96,13 +88,13 @@ package final class AIOContext {
     /// an errno if none started, and otherwise 0.
     func submit(rejected: (Int) -> Void) -> Int32 {
         let result = system(.submit, handle, batchCount, Int(bitPattern: batch), 0)
-        for index in max(result, 0)..<batchCount { rejected(batch[index].pointee.tag) }
+        for index in max(result, 0)..<batchCount { rejected(Int(batch[index].pointee.aio_data)) }
         batchCount = 0
         return Int32(max(-result, 0))
     }
 
     /// The reads that have ended, valid until the next call. It never waits.
-    func collect() -> UnsafeBufferPointer<Event> {
+    func collect() -> UnsafeBufferPointer<io_event> {
         var count = -Int(EINTR)
         while count == -Int(EINTR) {
             count = system(.getEvents, handle, 0, depth, Int(bitPattern: events))
@@ -110,4 +102,10 @@ package final class AIOContext {
         precondition(count >= 0, "io_getevents failed with errno \(-count)")
         return UnsafeBufferPointer(start: events, count: count)
     }
+}
+
+extension io_event {
+    var tag: Int { Int(data) }
+    /// A byte count or a negated errno.
+    var result: Int { Int(res) }
 }

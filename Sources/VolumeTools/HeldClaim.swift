@@ -5,6 +5,7 @@
 
 import Base
 import Client
+import ClientAdmin
 import MartletKit
 import Platform
 import Wire

@@ -6,6 +6,8 @@
 
 package import Base
 package import Client
+import ClientAdmin
+package import ClientSessions
 package import MartletKit
 import Platform
 package import Wire

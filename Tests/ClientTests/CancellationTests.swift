@@ -2,6 +2,7 @@
 
 import Base
 import Client
+import ClientSessions
 import Synchronization
 import Testing
 import Wire

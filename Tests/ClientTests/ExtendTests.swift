@@ -2,6 +2,8 @@
 
 import Base
 import Client
+import ClientData
+import ClientSessions
 import Platform
 import Synchronization
 import Testing

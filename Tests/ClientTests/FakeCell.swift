@@ -3,6 +3,8 @@
 
 import Base
 import Client
+import ClientData
+import ClientSessions
 import Glibc
 import NIOCore
 import NIOPosix
@@ -238,7 +240,7 @@ extension FakeCell {
             return false
         }
         switch request.body {
-        case .query(.wanted), .query(.awaitLock): return true
+        case .query(.session(.wanted)), .query(.session(.awaitLock)): return true
         default: return false
         }
     }
@@ -287,25 +289,25 @@ extension FakeCell {
         _ query: MetadataQuery, _ session: SessionID, _ state: inout FakeState
     ) -> MetadataReply {
         switch query {
-        case .lookup(_, let name):
+        case .read(.lookup(_, let name)):
             guard let inode = state.names[name], let file = state.files[inode] else {
                 return .outcome(.failed(.notFound))
             }
             return .outcome(.entry(file.attributes))
-        case .attributes(let inode):
+        case .read(.attributes(let inode)):
             return .outcome(
                 state.files[inode].map { .entry($0.attributes) } ?? .failed(.stale))
-        case .open(let inode):
+        case .session(.open(let inode)):
             guard state.sessions.contains(session) else { return .outcome(.sessionDead) }
             guard let file = state.files[inode] else { return .outcome(.failed(.stale)) }
             state.opened[inode, default: 0] += 1
             return .outcome(.opened(file.attributes, layout(inode, 0, 1, state)))
-        case .close(let inode):
+        case .session(.close(let inode)):
             state.opened[inode, default: 0] -= 1
             return .outcome(.done)
-        case .layout(let inode, let first, let count):
+        case .read(.layout(let inode, let first, let count)):
             return .outcome(.layout(layout(inode, first, count, state)))
-        case .look(let files):
+        case .read(.look(let files)):
             state.looks += 1
             let outcomes = files.map { known -> FileEndOutcome in
                 guard let file = state.files[known.inode] else { return .failed(.stale) }
@@ -314,17 +316,17 @@ extension FakeCell {
                     : .outdated(file.attributes, layout(known.inode, 0, 0, state))
             }
             return .outcome(.extended(outcomes))
-        case .sets(let sets): return .sets(sets.map { view($0, state) })
-        case .awaitLock(let wish, _):
+        case .read(.sets(let sets)): return .sets(sets.map { view($0, state) })
+        case .session(.awaitLock(let wish, _)):
             let holder = state.appenders[wish.inode] ?? session
             let isHeld = holder != session && state.sessions.contains(holder)
             return .outcome(isHeld ? .held(holder, wish) : .done)
-        case .volume(let query): return answer(query, &state)
-        case .wanted where !state.volume.recalls.isEmpty:
+        case .read(.volume(let query)): return answer(query, &state)
+        case .session(.wanted) where !state.volume.recalls.isEmpty:
             return .volume(.recalls(exchange(&state.volume.recalls, with: [])))
-        case .wanted:
+        case .session(.wanted):
             return .wanted(state.wanted.filter { state.appenders[$0] == session }.sorted())
-        case .statistics:
+        case .read(.statistics):
             return .statistics(CellStatistics(capacity: 1, free: 1, files: 1))
         default: return .outcome(.failed(.notSupported))
         }

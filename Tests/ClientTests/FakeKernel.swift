@@ -1,7 +1,7 @@
 // Records the notifications that a client sends to its kernel.
 
 import Base
-import Client
+import ClientKernel
 import Synchronization
 
 final class FakeKernel: KernelNotifier {
@@ -23,6 +23,10 @@ final class FakeKernel: KernelNotifier {
         notices.withLock { $0.append(.pages(inode)) }
         if size > 0 { extend(inode, to: size) }
     }
+    func drop(_ inode: InodeID, from offset: UInt64, count: UInt64) {
+        notices.withLock { $0.append(.pages(inode)) }
+    }
+    func fill(_ inode: InodeID, at offset: UInt64, _ bytes: UnsafeRawBufferPointer) {}
     func isWaitingForPage(of inode: InodeID) -> Bool { false }
     func extend(_ inode: InodeID, to size: UInt64) { notices.withLock { $0.append(.size(size)) } }
 }

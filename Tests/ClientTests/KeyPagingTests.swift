@@ -2,6 +2,7 @@
 
 import Base
 import Client
+import ClientAdmin
 import Testing
 import Wire
 
@@ -11,7 +12,7 @@ func keyPaging(count: Int) throws {
     let cell = try FakeCell()
     cell.setFaults { faults in
         faults.metadata = { request in
-            guard case .query(.cell(.keys(let wanted))) = request.body else { return nil }
+            guard case .query(.admin(.cell(.keys(let wanted)))) = request.body else { return nil }
             let rest = keys.drop { wanted.isExpired || $0.name < wanted.first }
             return .cell(.keys(Array(rest.prefix(Int(wanted.count)))))
         }

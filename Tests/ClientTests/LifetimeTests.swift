@@ -2,6 +2,7 @@
 
 import Base
 import Client
+import ClientSessions
 import Platform
 import Testing
 import Transport

@@ -1,7 +1,7 @@
 // Which blocks the layer worker copies, and where a merge stops.
 
 import Base
-import Client
+import LayerWorker
 import Testing
 
 /// Plans a chain whose layers have these blocks. Lower layers are visible up to `length`.

@@ -1,7 +1,7 @@
 // The table of losses that syncs have yet to report.
 
 import Base
-import Client
+import ClientData
 import Testing
 
 @Suite struct PendingErrorsTests {

@@ -1,7 +1,7 @@
 // The table in which a mount process leaves its state to a successor.
 
 import Base
-import Client
+import ClientSessions
 import Testing
 
 @Suite final class RecoveryLogTests {

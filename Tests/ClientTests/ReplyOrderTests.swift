@@ -2,6 +2,9 @@
 
 import Base
 import Client
+import ClientData
+import ClientKernel
+import ClientSessions
 import Platform
 import Synchronization
 import Testing
@@ -19,7 +22,7 @@ import Wire
         let asked = Latch()
         cell.setFaults { faults in
             faults.metadata = { request in
-                guard case .query(.lookup) = request.body else { return nil }
+                guard case .query(.read(.lookup)) = request.body else { return nil }
                 asked.signal()
                 return .outcome(.retry)
             }
@@ -30,7 +33,11 @@ import Wire
             client.release(file)
             cell.setFaults { faults in
                 faults.metadata = { request in
-                    if case .query(.lookup) = request.body { .outcome(.entry(old)) } else { nil }
+                    if case .query(.read(.lookup)) = request.body {
+                        .outcome(.entry(old))
+                    } else {
+                        nil
+                    }
                 }
             }
         }
@@ -59,10 +66,10 @@ import Wire
                         inode: old.inode, truncation: round, cuts: [], chunks: first.chunks,
                         sets: first.sets)
                 }
-                if case .query(.layout) = request.body {
+                if case .query(.read(.layout)) = request.body {
                     return .outcome(.layout(layout(rounds.load(ordering: .relaxed))))
                 }
-                guard case .query(.look) = request.body else { return nil }
+                guard case .query(.read(.look)) = request.body else { return nil }
                 let round = rounds.add(1, ordering: .relaxed).newValue
                 var new = old
                 new.changed.nanoseconds += Int64(round)

@@ -2,6 +2,9 @@
 
 import Base
 import Client
+import ClientData
+import ClientKernel
+import ClientSessions
 import Platform
 import Synchronization
 import Testing
@@ -251,7 +254,7 @@ extension FakeCell {
         try client.flush(file)
         cell.setFaults {
             $0.metadata = { request in
-                guard case .query(.open) = request.body else { return nil }
+                guard case .query(.session(.open)) = request.body else { return nil }
                 client.release(file)
                 return .outcome(.opened(old, layout))
             }
@@ -322,7 +325,8 @@ extension FakeCell {
             bytes.withUnsafeBytes { raw in
                 do throws(FileError) {
                     outcome = .success(
-                        try client.writeSome(file, at: UInt64(offset), raw, appends: false).count)
+                        try client.editor.writeSome(file, at: UInt64(offset), raw, appends: false)
+                            .count)
                 } catch {
                     outcome = .failure(error)
                 }

@@ -2,6 +2,8 @@
 
 import Base
 import Client
+import ClientData
+import ClientSessions
 import Platform
 import Synchronization
 import Testing
@@ -63,7 +65,7 @@ private final class StalledClient: Sendable {
     func destroyContent(by call: String) throws {
         switch call {
         case "write": try [2 as UInt8].withUnsafeBytes { try client.write(file, at: 0, $0) }
-        case "copy": _ = try client.copy(file, from: 50, to: file, at: 0, count: 10)
+        case "copy": _ = try client.editor.copy(file, from: 50, to: file, at: 0, count: 10)
         default:
             if call == "truncate" { client.release(file) }
             _ = try client.setAttributes(file.inode, AttributeChanges(), size: 10)
@@ -109,7 +111,7 @@ private final class StalledClient: Sendable {
         let (polls, inode) = (Monitor(0), mount.unstored)
         mount.cell.setFaults { faults in
             faults.metadata = { request in
-                guard case .query(.wanted) = request.body else { return nil }
+                guard case .query(.session(.wanted)) = request.body else { return nil }
                 polls.update { $0 += 1 }
                 return .flush([inode])
             }

@@ -30,7 +30,9 @@ import Wire
             session: cell.session, number: number, firstIncomplete: number,
             change: .volume(.snapshot(cell.volume, name: "a", .manual, identity: 1)))
         try #require(group.ask(snapshot, of: 0) == .outcome(.retry))
-        #expect(group.query(.volume(.flushed(cell.volume)), holders[1 - late]) == .outcome(.done))
+        #expect(
+            group.query(.read(.volume(.flushed(cell.volume))), holders[1 - late]) == .outcome(.done)
+        )
         group.run(milliseconds: 9_000)
         let refusal = Refusal(.leaseHeld, holders[late].rawValue)
         #expect(group.ask(snapshot) == .outcome(.refused(refusal)))
@@ -41,7 +43,8 @@ import Wire
         let cell = try VolumeGroup(hasReceipts: true)
         let file = try cell.create("f", in: cell.directory).attributes.inode
         func isReadable(_ snapshot: VolumeSnapshot) -> Bool {
-            let query = MetadataQuery.layout(file.inSnapshot(snapshot.id), first: 0, count: 1)
+            let query = MetadataQuery.read(
+                .layout(file.inSnapshot(snapshot.id), first: 0, count: 1))
             let reply = cell.group.ask(MetadataRequest(session: cell.session, query: query), of: 0)
             return reply != .outcome(.retry)
         }
@@ -53,7 +56,8 @@ import Wire
         let written = try cell.create("g", in: cell.directory).attributes.inode
         cell.group.keyID = 5
         let guest = try #require(cell.group.openSession(2))
-        _ = cell.group.query(.permits([ChunkID(inode: written, index: 0, version: 0)]), guest)
+        _ = cell.group.query(
+            .session(.permits([ChunkID(inode: written, index: 0, version: 0)])), guest)
         cell.group.keyID = 0
         cell.setReceipts(false)
         #expect(cell.snapshot("new") == .done)
@@ -91,7 +95,7 @@ import Wire
             group.run(milliseconds: 5)
         }
         let chunk = ChunkID(inode: file, index: 0, version: 0)
-        guard case .permits(let permits)? = group.query(.permits([chunk]), guest) else {
+        guard case .permits(let permits)? = group.query(.session(.permits([chunk])), guest) else {
             throw FileError.io
         }
         group.hang(0, false)
@@ -115,7 +119,7 @@ import Wire
             _ = cell.change(.renewSession)
             _ = cell.group.change(holder, round, .renewSession)
         }
-        guard case .events(let events)? = cell.group.query(.events(after: 0)) else {
+        guard case .events(let events)? = cell.group.query(.admin(.events(after: 0))) else {
             throw FileError.io
         }
         #expect(events.count { $0.kind == .snapshotMissed } == 1 && cell.snapshots.isEmpty)
@@ -128,7 +132,9 @@ import Wire
         settings.quota = VolumeUsage(bytes: 1 << 20, files: 10)
         #expect(cell.change(.volume(.configure(cell.volume, settings))) == .done)
         _ = try cell.create("f", in: cell.directory)
-        guard case .volume(.space(let space))? = cell.group.query(.volume(.space(cell.directory)))
+        guard
+            case .volume(.space(let space))? = cell.group.query(
+                .read(.volume(.space(cell.directory))))
         else { throw FileError.io }
         #expect(space.total == settings.quota)
         #expect(space.free == VolumeUsage(bytes: 1 << 20, files: 8))

@@ -9,7 +9,7 @@ import Wire
 
 extension MasterGroup {
     private func reply(to query: CellQuery) throws -> CellReply {
-        guard case .cell(let reply)? = self.query(.cell(query)) else {
+        guard case .cell(let reply)? = self.query(.admin(.cell(query))) else {
             return try #require(nil as CellReply?, "no reply to \(query)")
         }
         return reply
@@ -17,7 +17,7 @@ extension MasterGroup {
 
     fileprivate func wholeMap() -> [SetStatus] {
         var sets: [SetStatus] = []
-        while case .map(let page)? = query(.map(after: sets.last?.id ?? .none)) {
+        while case .map(let page)? = query(.admin(.map(after: sets.last?.id ?? .none))) {
             sets += page.sets
             if page.isLast { break }
         }
@@ -77,7 +77,11 @@ extension MasterGroup {
         run(milliseconds: 300)
     }
     fileprivate var operations: CellOperations? {
-        if case .operations(let operations)? = query(.operations) { operations } else { nil }
+        if case .operations(let operations)? = query(.admin(.operations)) {
+            operations
+        } else {
+            nil
+        }
     }
 }
 
@@ -138,6 +142,7 @@ extension MasterGroup {
         let found = try group.select(.named([ids[1], SetID(rawValue: .max), ids[0], ids[1]]))
         #expect(found.ids == [ids[0], ids[1]] && found.requests == 1)
         #expect(
-            group.query(.map(after: SetID(rawValue: .max))) == .map(SetMap(sets: [], isLast: true)))
+            group.query(.admin(.map(after: SetID(rawValue: .max))))
+                == .map(SetMap(sets: [], isLast: true)))
     }
 }

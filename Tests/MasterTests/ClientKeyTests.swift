@@ -43,28 +43,33 @@ private struct Visit {
     @Test("A guest's directory is its root; of other files, and of the cell, it hears nothing")
     func questions() throws {
         let visit = try Visit()
-        let root = visit.ask(.attributes(visit.home))
-        #expect(visit.ask(.attributes(.root)) == root)
-        #expect(visit.ask(.lookup(parent: visit.home, name: Array("..".utf8))) == root)
+        let root = visit.ask(.read(.attributes(visit.home)))
+        #expect(visit.ask(.read(.attributes(.root))) == root)
+        #expect(visit.ask(.read(.lookup(parent: visit.home, name: Array("..".utf8)))) == root)
         let file = visit.outside.chunk.inode
         let lock = FileLock(inode: file, flavour: .flock, owner: 1)
         let ofFiles: [MetadataQuery] = [
-            .lookup(parent: .root, name: [3]), .attributes(file), .open(file), .readLink(file),
-            .layout(file, first: 0, count: 1), .extendedAttributes(file), .obstacle(to: lock),
-            .awaitLock(lock, atMost: .zero), .content(.root, after: 0),
-            .share(.root, number: 1, leader: 0), .volume(.space(file)),
+            .read(.lookup(parent: .root, name: [3])), .read(.attributes(file)),
+            .session(.open(file)), .read(.readLink(file)),
+            .read(.layout(file, first: 0, count: 1)), .read(.extendedAttributes(file)),
+            .read(.obstacle(to: lock)),
+            .session(.awaitLock(lock, atMost: .zero)), .read(.content(.root, after: 0)),
+            .session(.share(.root, number: 1, leader: 0)), .read(.volume(.space(file))),
         ]
         for query in ofFiles { #expect(visit.ask(query) == .outcome(.failed(.stale)), "\(query)") }
         let mark = FileEnd(inode: file, end: 0, truncation: 0, modified: .zero)
-        #expect(visit.ask(.look([mark])) == .outcome(.extended([.failed(.stale)])))
+        #expect(visit.ask(.read(.look([mark]))) == .outcome(.extended([.failed(.stale)])))
         let ofCell: [MetadataQuery] = [
-            .status, .map(after: .none), .operations, .clients(after: .none), .facts,
-            .events(after: 0), .checkpoint(since: .none),
+            .admin(.status), .admin(.map(after: .none)), .admin(.operations),
+            .admin(.clients(after: .none)), .admin(.facts),
+            .admin(.events(after: 0)), .admin(.checkpoint(since: .none)),
         ]
         for query in ofCell {
             #expect(visit.ask(query) == .outcome(.failed(.notPermitted)), "\(query)")
         }
-        #expect(visit.group.query(.close(file), visit.keeper) == .outcome(.failed(.accessDenied)))
+        #expect(
+            visit.group.query(.session(.close(file)), visit.keeper)
+                == .outcome(.failed(.accessDenied)))
     }
 
     @Test("A description stays within the key's rights, and opens its file with a permit (K39)")
@@ -75,9 +80,11 @@ private struct Visit {
             -> MetadataReply?
         {
             visit.ask(
-                .describe(
-                    DescribeRequest(
-                        directory: start ?? visit.home, names: names, attribute: tag, scope: scope))
+                .session(
+                    .describe(
+                        DescribeRequest(
+                            directory: start ?? visit.home, names: names, attribute: tag,
+                            scope: scope)))
             )
         }
         group.keyID = 0
@@ -117,16 +124,16 @@ private struct Visit {
         #expect(
             group.change(session, 1, .operate(.allow(key))) == .refused(Refusal(.olderMaster, 3)))
         #expect(group.change(session, 2, removal) == .failed(.notSupported))
-        #expect(group.query(.describe(query)) == .outcome(.failed(.notSupported)))
+        #expect(group.query(.session(.describe(query))) == .outcome(.failed(.notSupported)))
         group.upgrade(2)
         group.run(milliseconds: 5_000)
         #expect(group.change(session, 3, .operate(.allow(key))) == .done)
         #expect(group.change(session, 4, removal) == .failed(.notFound))
-        #expect(group.query(.keys) == .keys([key]))
+        #expect(group.query(.read(.keys)) == .keys([key]))
 
         let (leader, older) = (try #require(group.leader), Peer.client(ConnectionID(rawValue: 99)))
         group.deliver(.connected(older, version: Feature.volumes.version), to: leader)
-        let request = MetadataRequest(session: .none, query: .keys).frame(request: 9_999)
+        let request = MetadataRequest(session: .none, query: .read(.keys)).frame(request: 9_999)
         group.deliver(request, from: older, to: leader)
         group.run(milliseconds: 100)
         #expect(group.replies[9_999] == .keys([ClientKey(id: 5, name: "app")]))
@@ -137,15 +144,17 @@ private struct Visit {
         let visit = try Visit(isReadOnly: isReadOnly)
         let chunk = visit.inside.chunk
         let never = ChunkID(inode: chunk.inode, index: 0, version: 9)
-        guard case .permits(let asked) = visit.ask(.permits([visit.outside.chunk, chunk, never])),
-            case .permitted(let given, .outcome(.opened)) = visit.ask(.open(chunk.inode))
+        guard
+            case .permits(let asked) = visit.ask(
+                .session(.permits([visit.outside.chunk, chunk, never]))),
+            case .permitted(let given, .outcome(.opened)) = visit.ask(.session(.open(chunk.inode)))
         else { return #expect(Bool(false), "no permits") }
         for permits in [asked, given] {
             #expect(permits.map(\.chunk) == [chunk])
             #expect(permits.first?.rights.contains(.write) == !isReadOnly)
         }
         let unborn = SessionID(rawValue: visit.guest.rawValue + 1)
-        #expect(visit.group.query(.permits([chunk]), unborn) == .outcome(.sessionDead))
+        #expect(visit.group.query(.session(.permits([chunk])), unborn) == .outcome(.sessionDead))
     }
 
     @Test("A guest can't say that a set has written what it never will")
@@ -183,7 +192,8 @@ private struct Visit {
         #expect(
             group.change(visit.guest, 1, .unlink(parent: held.inode, name: [1])) == .failed(.stale))
         for query in [
-            MetadataQuery.extendedAttribute(file, name: name), .content(visit.home, after: 0),
+            MetadataQuery.read(.extendedAttribute(file, name: name)),
+            .read(.content(visit.home, after: 0)),
         ] {
             #expect(visit.ask(query) == .outcome(.failed(.accessDenied)))
         }
@@ -215,8 +225,8 @@ private struct Visit {
         #expect(group.change(visit.keeper, 5, .operate(.revoke("guest"))) == .done)
         group.keyID = 5
         group.crash(try #require(group.leader))
-        #expect(visit.ask(.attributes(visit.home)) == .outcome(.sessionDead))
-        #expect(group.query(.statistics) == .outcome(.failed(.accessDenied)))
+        #expect(visit.ask(.read(.attributes(visit.home))) == .outcome(.sessionDead))
+        #expect(group.query(.read(.statistics)) == .outcome(.failed(.accessDenied)))
         #expect(group.change(.none, 0, .openSession(nonce: 9, label: "")) == .failed(.accessDenied))
     }
 }

@@ -27,7 +27,7 @@ import Wire
     func waiting() throws {
         let (group, sessions, _) = try MasterGroup.withFile()
         let leader = try group.watch(sessions[1], id: 1_000_001)
-        let share = MetadataQuery.share(.root, number: 1, leader: leader)
+        let share = MetadataQuery.session(.share(.root, number: 1, leader: leader))
         #expect(Self.isEntry(group.query(share, sessions[1])))
         let first = Self.making("first", sessions[0], 2)
         let place = try #require(group.leader)
@@ -35,23 +35,25 @@ import Wire
         group.run(milliseconds: 10)
         #expect(group.replies[1_000_001] == .wanted([], shared: [.root], leader: leader))
         // An older copy that is given back is not the one that is in the way.
-        #expect(group.query(.unshare([.root], through: 0), sessions[1]) == .outcome(.done))
+        #expect(
+            group.query(.session(.unshare([.root], through: 0)), sessions[1]) == .outcome(.done))
         #expect(group.ask(first, of: place) == .outcome(.retry))
-        #expect(group.query(.unshare([.root], through: 1), sessions[1]) == .outcome(.done))
+        #expect(
+            group.query(.session(.unshare([.root], through: 1)), sessions[1]) == .outcome(.done))
         #expect(Self.isMade(group.ask(first, of: place)))
 
         // One recall does not pause the leases.
-        let again = MetadataQuery.share(.root, number: 2, leader: leader)
+        let again = MetadataQuery.session(.share(.root, number: 2, leader: leader))
         #expect(Self.isEntry(group.query(again, sessions[1])))
         // The copy of a client that is silent counts until its term is over.
         let second = Self.making("second", sessions[0], 3)
         #expect(group.ask(second, of: place) == .outcome(.retry))
-        let third = MetadataQuery.share(.root, number: 3, leader: leader)
+        let third = MetadataQuery.session(.share(.root, number: 3, leader: leader))
         #expect(group.query(third, sessions[1]) == .outcome(.held(.none, .names(of: .root))))
         group.run(milliseconds: 2_200)
         #expect(Self.isMade(group.ask(second, of: place)))
         let watch = MetadataRequest(
-            session: sessions[1], query: .wanted(Backlog(), leader: leader))
+            session: sessions[1], query: .session(.wanted(Backlog(), leader: leader)))
         #expect(group.ask(watch) == .wanted([], shared: [.root], leader: leader))
     }
 

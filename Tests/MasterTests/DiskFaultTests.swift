@@ -105,9 +105,11 @@ func fullDisk() throws {
         refusal = reply
     }
     #expect(refusal == .failed(.noSpace))
-    guard case .cell(.space(let space)) = group.query(.cell(.space)) else { throw NoAnswer() }
+    guard case .cell(.space(let space)) = group.query(.admin(.cell(.space))) else {
+        throw NoAnswer()
+    }
     #expect(space.shortage == .disk)
-    #expect(group.query(.lookup(parent: .root, name: Array("first".utf8))) != nil)
+    #expect(group.query(.read(.lookup(parent: .root, name: Array("first".utf8)))) != nil)
     // A change that was made is answered again, and upkeep goes on.
     let last = Change.link(
         first.inode, parent: .root, name: Array("\(made - 1)".utf8))
@@ -149,7 +151,7 @@ func everyChange(kind: DiskFault) throws {
             try #require(group.run { $0.leader != nil }, "\(kind) at \(change): \(group.halts)")
             #expect(group.cores[0]?.isDamaged == false, "\(kind) at \(change)")
             for (name, made) in acknowledged {
-                let found = group.query(.lookup(parent: .root, name: Array(name.utf8)))
+                let found = group.query(.read(.lookup(parent: .root, name: Array(name.utf8))))
                 #expect(found == .outcome(.entry(made)), "\(kind) at \(change)")
             }
             let session = try #require(group.openSession(nonce))

@@ -20,14 +20,15 @@ private func written(_ group: MasterGroup) -> [UInt8]? {
     func part(_ part: CheckpointPart, _ mark: CheckpointMark) -> [UInt8]? {
         var bytes: [UInt8] = []
         while true {
-            let query = MetadataQuery.part(mark, part, offset: UInt32(bytes.count))
+            let query = MetadataQuery.admin(.part(mark, part, offset: UInt32(bytes.count)))
             guard case .part(let length, let page)? = group.query(query) else { return nil }
             bytes += page
             if bytes.count >= Int(length) { return bytes }
         }
     }
     guard let slot = group.status()?.applied,
-        case .checkpoint(let mark)? = group.query(.checkpoint(since: slot)), mark.slot >= slot,
+        case .checkpoint(let mark)? = group.query(.admin(.checkpoint(since: slot))),
+        mark.slot >= slot,
         let bytes = part(.plan, mark), let plan = try? CheckpointPlan(decoding: bytes[...])
     else { return nil }
     let cell = CellID(high: 1, low: 2)
@@ -175,7 +176,9 @@ func adoption() throws {
     let session = try #require(group.openSession(2))
     group.run(milliseconds: 3_000)
     func held() -> [SetID] {
-        guard case .map(let map)? = group.query(.map(after: SetID(rawValue: 0))) else { return [] }
+        guard case .map(let map)? = group.query(.admin(.map(after: SetID(rawValue: 0)))) else {
+            return []
+        }
         return map.sets.filter { $0.held != nil }.map(\.id)
     }
     #expect(held().contains(set))

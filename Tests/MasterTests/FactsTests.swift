@@ -7,14 +7,14 @@ import Wire
 
 extension MasterGroup {
     fileprivate func facts() -> CellFacts? {
-        guard case .facts(let facts) = query(.facts) else { return nil }
+        guard case .facts(let facts) = query(.admin(.facts)) else { return nil }
         return facts
     }
     fileprivate func operate(
         _ session: SessionID, _ number: UInt64, _ operation: Operation
     ) -> Outcome? { change(session, number, .operate(operation)) }
     fileprivate func members(_ set: SetID) -> [DiskID] {
-        guard case .map(let map) = query(.map(after: SetID(rawValue: 0))) else { return [] }
+        guard case .map(let map) = query(.admin(.map(after: SetID(rawValue: 0)))) else { return [] }
         return map.sets.first { $0.id == set }?.configuration.members ?? []
     }
     fileprivate func give(_ set: SetID, stored: UInt64) {
@@ -74,7 +74,7 @@ extension MasterGroup {
         #expect(group.operate(session, 1, .rest(group.servers[0].id, seconds: 600)) == .done)
         group.servers[0].isUp = false
         group.run(milliseconds: 10_000)
-        guard case .map(let map) = group.query(.map(after: SetID(rawValue: 0))) else {
+        guard case .map(let map) = group.query(.admin(.map(after: SetID(rawValue: 0)))) else {
             Issue.record("no map")
             return
         }
@@ -96,7 +96,9 @@ extension MasterGroup {
         group.servers[0].used = 70 << 30
         group.run(milliseconds: 3_000)
         func plan() -> Rebalance? {
-            guard case .operations(let operations) = group.query(.operations) else { return nil }
+            guard case .operations(let operations) = group.query(.admin(.operations)) else {
+                return nil
+            }
             return operations.rebalance
         }
         #expect(plan() == nil)

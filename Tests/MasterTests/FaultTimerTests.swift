@@ -30,7 +30,7 @@ extension MasterGroup {
         return !lists.isEmpty && lists.allSatisfy { $0.count == goal && !$0.contains(disk) }
     }
     fileprivate func transferLeadership() {
-        #expect(query(.order(.transfer(nil))) == .outcome(.done))
+        #expect(query(.admin(.order(.transfer(nil)))) == .outcome(.done))
     }
     fileprivate func flap(_ index: Int, times: Int, restarts: Bool = false) {
         for _ in 0..<times {

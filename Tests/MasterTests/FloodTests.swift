@@ -89,7 +89,7 @@ private struct Flood {
         let cell = try Flood()
         for count in [8_200, 100] {
             let (flood, quiet) = cell.run(count: count) { session, _ in
-                MetadataRequest(session: session, query: .lookup(parent: .root, name: [66]))
+                MetadataRequest(session: session, query: .read(.lookup(parent: .root, name: [66])))
             }
             #expect(quiet != nil && quiet != .failed(.busy))
             #expect(flood.contains(.failed(.busy)) == (count > 100))
@@ -102,7 +102,7 @@ private struct Flood {
         let directory = try cell.makeDirectory(isDelegated: true)
         let (flood, quiet) = cell.run(count: 4_100) { session, _ in
             var lookup = MetadataRequest(
-                session: session, query: .lookup(parent: directory, name: [66]))
+                session: session, query: .read(.lookup(parent: directory, name: [66])))
             lookup.isExtended = true
             return lookup
         }

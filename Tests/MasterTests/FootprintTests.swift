@@ -61,7 +61,7 @@ private final class Neighbours {
         defer { group.keyID = 0 }
         let guest = try #require(group.openSession(nonce))
         let chunk = ChunkID(inode: file.inode, index: 0, version: 0)
-        guard case .permits(let permits)? = group.query(.permits([chunk]), guest) else {
+        guard case .permits(let permits)? = group.query(.session(.permits([chunk])), guest) else {
             throw FileError.io
         }
         try #require(permits.first?.rights.contains(.write) == true)
@@ -72,7 +72,8 @@ private final class Neighbours {
     var readable: [Bool] {
         group.run(milliseconds: 20)
         return cell.snapshots.map { snapshot in
-            let query = MetadataQuery.layout(own.inode.inSnapshot(snapshot.id), first: 0, count: 1)
+            let query = MetadataQuery.read(
+                .layout(own.inode.inSnapshot(snapshot.id), first: 0, count: 1))
             let reply = group.ask(MetadataRequest(session: cell.session, query: query), of: 0)
             return reply != .outcome(.retry)
         }

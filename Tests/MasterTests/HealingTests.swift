@@ -8,7 +8,9 @@ import Wire
 
 extension MasterGroup {
     fileprivate func map(_ set: SetID) -> SetStatus? {
-        guard case .map(let map) = query(.map(after: SetID(rawValue: 0))) else { return nil }
+        guard case .map(let map) = query(.admin(.map(after: SetID(rawValue: 0)))) else {
+            return nil
+        }
         return map.sets.first { $0.id == set }
     }
     /// Servers, and the first set of the first of them, with something in it.

@@ -132,17 +132,17 @@ private final class KeyedCell {
         #expect(group.change(session, 1_025, next) == .refused(Refusal(.olderServer, 1)))
         group.deliver(.connected(server, version: Feature.keyLists.version), to: 0)
         #expect(group.change(session, 1_026, next) == .done)
-        #expect(group.query(.keys) == .outcome(.failed(.listTooLong)))
+        #expect(group.query(.read(.keys)) == .outcome(.failed(.listTooLong)))
         #expect(group.logLines.contains { $0.hasSuffix("E2BIG; upgrade that program") })
         let selection = KeySelection(first: "key-2000", count: 1, isExpired: false)
         let key = ClientKey(id: 2_000, name: "key-2000")
-        #expect(group.query(.cell(.keys(selection))) == .cell(.keys([key])))
+        #expect(group.query(.admin(.cell(.keys(selection)))) == .cell(.keys([key])))
 
         group.keyID = key.id
-        #expect(group.query(.cell(.keys(selection))) == .outcome(.failed(.notPermitted)))
+        #expect(group.query(.admin(.cell(.keys(selection)))) == .outcome(.failed(.notPermitted)))
         group.keyID = 0
         let use = KeyUse(id: key.id, name: key.name, volume: .none, requests: 1)
-        #expect(group.query(.cell(.keyUse(after: 1_024))) == .cell(.keyUse([use])))
+        #expect(group.query(.admin(.cell(.keyUse(after: 1_024)))) == .cell(.keyUse([use])))
         func names(_ scope: MeasureScope) -> [String]? {
             group.cores[0]?.report?.measures(scope)
                 .filter { $0.name == MeasureName.keyRequests.rawValue }.map { $0.label("key") }

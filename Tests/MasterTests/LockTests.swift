@@ -41,8 +41,10 @@ extension MasterGroup {
         #expect(group.lock(sessions[0], 2, lock) == nil)
         group.crash(try #require(group.leader))
         #expect(group.lock(sessions[1], 1, lock) == lock)
-        #expect(group.query(.obstacle(to: lock), sessions[1]) == .outcome(.held(sessions[0], lock)))
-        #expect(group.query(.obstacle(to: lock), sessions[0]) == .outcome(.done))
+        #expect(
+            group.query(.read(.obstacle(to: lock)), sessions[1])
+                == .outcome(.held(sessions[0], lock)))
+        #expect(group.query(.read(.obstacle(to: lock)), sessions[0]) == .outcome(.done))
         #expect(group.change(sessions[0], 3, .closeSession) == .done)
         #expect(group.lock(sessions[1], 2, lock) == nil)
     }
@@ -53,7 +55,7 @@ extension MasterGroup {
         let lock = FileLock(inode: file, flavour: .posix, owner: 7, first: 5, last: 9)
         #expect(group.lock(sessions[0], 2, lock) == nil)
         for (place, session) in sessions.dropFirst().enumerated() {
-            let query = MetadataQuery.awaitLock(lock, atMost: Limits.lockPark)
+            let query = MetadataQuery.session(.awaitLock(lock, atMost: Limits.lockPark))
             try group.ask(query, session, id: 1_000_001 + UInt64(place))
         }
         group.run(milliseconds: 300)
@@ -81,14 +83,15 @@ extension MasterGroup {
         }
         let backlog = Backlog(unsent: 3, lost: 4)
         let leader = try group.watch(sessions[0], backlog, id: 1_000_001)
-        let clients = group.ask(MetadataRequest(session: .none, query: .clients(after: .none)))
+        let clients = group.ask(
+            MetadataRequest(session: .none, query: .admin(.clients(after: .none))))
         guard case .clients(let views)? = clients else {
             Issue.record("no clients: \(String(describing: clients))")
             return
         }
         #expect(views.map(\.backlog) == [backlog] + views.dropFirst().map { _ in Backlog() })
         let question = MetadataRequest(
-            session: sessions[1], query: .lookup(parent: own.inode, name: Array("x".utf8)))
+            session: sessions[1], query: .read(.lookup(parent: own.inode, name: Array("x".utf8))))
         #expect(group.ask(question, of: try #require(group.leader)) == .outcome(.retry))
         #expect(group.run { $0.replies[1_000_001] == .wanted([own.inode], leader: leader) })
         let right = FileLock(inode: own.inode, flavour: .names, owner: 0)
@@ -125,7 +128,8 @@ extension MasterGroup {
         // The others do not hear it any more.
         group.holds = { place, frame in place != leader && frame.kind == .paxos }
         group.run(milliseconds: 600)
-        try group.ask(.awaitLock(lock, atMost: Limits.lockPark), sessions[1], id: 1_000_001)
+        try group.ask(
+            .session(.awaitLock(lock, atMost: Limits.lockPark)), sessions[1], id: 1_000_001)
         group.run(milliseconds: 900)
         #expect(group.replies[1_000_001] == .outcome(.retry))
     }
@@ -138,7 +142,8 @@ extension MasterGroup {
         let leader = try group.watch(sessions[0], id: 1_000_001)
         group.run(milliseconds: 300)
         #expect(group.replies[1_000_001] == nil)
-        try group.ask(.awaitLock(lock, atMost: Limits.lockPark), sessions[1], id: 1_000_002)
+        try group.ask(
+            .session(.awaitLock(lock, atMost: Limits.lockPark)), sessions[1], id: 1_000_002)
         group.run(milliseconds: 10)
         #expect(
             group.replies[1_000_001] == .wanted([file], leader: leader)
@@ -181,11 +186,13 @@ extension MasterGroup {
         for _ in 0..<150 where group.status()?.sessions == 3 { group.run(milliseconds: 10) }
         #expect(group.status()?.sessions == 2)
         group.run(milliseconds: 300)
-        #expect(group.query(.obstacle(to: lock), sessions[1]) == .outcome(.held(sessions[0], lock)))
+        #expect(
+            group.query(.read(.obstacle(to: lock)), sessions[1])
+                == .outcome(.held(sessions[0], lock)))
         group.holds = { _, _ in false }
         group.release()
         group.run(milliseconds: 300)
-        #expect(group.query(.obstacle(to: lock), sessions[1]) == .outcome(.done))
+        #expect(group.query(.read(.obstacle(to: lock)), sessions[1]) == .outcome(.done))
         #expect(group.lock(sessions[1], number + 1, lock) == nil)
         #expect(group.alarms.isEmpty && group.halts.isEmpty)
     }
@@ -196,9 +203,9 @@ extension MasterGroup {
     func watch(
         _ session: SessionID, _ backlog: Backlog = Backlog(), id: UInt64
     ) throws -> UInt64 {
-        let first = MetadataRequest(session: session, query: .wanted(backlog, leader: 0))
+        let first = MetadataRequest(session: session, query: .session(.wanted(backlog, leader: 0)))
         guard case .wanted(_, _, let leader)? = ask(first) else { throw FileError.io }
-        try ask(.wanted(backlog, leader: leader), session, id: id)
+        try ask(.session(.wanted(backlog, leader: leader)), session, id: id)
         return leader
     }
 }

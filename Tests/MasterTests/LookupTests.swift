@@ -34,8 +34,8 @@ import Wire
             return try MetadataRequest(
                 Frame(kind: .metadataRequest, head: writer.bytes, payload: []))
         }
-        let lookup = MetadataQuery.lookup(parent: .root, name: lease.name)
-        #expect(try decode(wantsLease: true, .read).body == .query(.lease(lease)))
+        let lookup = MetadataQuery.read(.lookup(parent: .root, name: lease.name))
+        #expect(try decode(wantsLease: true, .read).body == .query(.session(.lease(lease))))
         #expect(try decode(wantsLease: true, .write).body == .query(lookup))
         #expect(try decode(wantsLease: false, []).body == .query(lookup))
     }
@@ -46,21 +46,21 @@ import Wire
         let reader = try #require(group.openSession(4))
         group.run(milliseconds: 3_000)
         let mark = FileEnd(inode: file, end: FileEnd.findsWriters, truncation: 0, modified: .zero)
-        #expect(group.query(.look([mark]), reader) == .outcome(.extended([.failed(.busy)])))
+        #expect(group.query(.read(.look([mark])), reader) == .outcome(.extended([.failed(.busy)])))
     }
 
     @Test("An open that is resent after a disconnect counts once")
     func resentOpen() throws {
         let (leader, peer) = (try #require(group.leader), Peer.client(ConnectionID(rawValue: 77)))
-        _ = group.query(.close(file), sessions[0])
-        let request = MetadataRequest(session: sessions[1], query: .open(file))
+        _ = group.query(.session(.close(file)), sessions[0])
+        let request = MetadataRequest(session: sessions[1], query: .session(.open(file)))
         group.deliver(request.frame(request: 1_000_001), from: peer, to: leader)
         group.deliver(.disconnected(peer), to: leader)
-        for query in [MetadataQuery.open(file), .close(file)] {
+        for query in [MetadataQuery.session(.open(file)), .session(.close(file))] {
             _ = group.query(query, sessions[1])
         }
         let removal = Change.unlink(parent: .root, name: Array("file".utf8), holders: [])
         #expect(group.change(sessions[0], 2, removal) == .done)
-        #expect(group.query(.attributes(file), sessions[1]) == .outcome(.failed(.stale)))
+        #expect(group.query(.read(.attributes(file)), sessions[1]) == .outcome(.failed(.stale)))
     }
 }

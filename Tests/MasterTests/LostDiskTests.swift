@@ -9,14 +9,14 @@ import Wire
 
 extension MasterGroup {
     fileprivate var map: [SetStatus] {
-        guard case .map(let map) = query(.map(after: SetID(rawValue: 0))) else { return [] }
+        guard case .map(let map) = query(.admin(.map(after: SetID(rawValue: 0)))) else { return [] }
         return map.sets
     }
     fileprivate func server(_ index: Int) -> ServerStatus? {
         status()?.servers.first { $0.id == servers[index].id }
     }
     fileprivate var draining: [ServerID] {
-        guard case .operations(let status) = query(.operations) else { return [] }
+        guard case .operations(let status) = query(.admin(.operations)) else { return [] }
         return status.draining
     }
     /// All sets are on these disks and serve, and nothing waits for others.

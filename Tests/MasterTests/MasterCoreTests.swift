@@ -17,7 +17,7 @@ import Wire
         group.crash(leader)
         if masters == 1 { group.start(leader) }
         let began = group.now
-        let found = group.query(.lookup(parent: .root, name: Array("file".utf8)))
+        let found = group.query(.read(.lookup(parent: .root, name: Array("file".utf8))))
         #expect(found == .outcome(.entry(made)))
         #expect(group.now - began < .milliseconds(1_200))
         // The same request again, at another leader: it happened once.
@@ -42,7 +42,7 @@ import Wire
             group.crash(index)
             group.start(index)
         }
-        #expect(group.query(.statistics) != nil)
+        #expect(group.query(.read(.statistics)) != nil)
         // A tick could be on its way: wait until nothing is.
         let same = group.run { group in
             Set(group.cores.map { $0?.stateDigest }).count == 1 && group.leader != nil
@@ -58,7 +58,7 @@ import Wire
         #expect(isLed)
         group.run(milliseconds: 300)
         let leader = try #require(group.leader)
-        let request = MetadataRequest(session: .none, query: .statistics)
+        let request = MetadataRequest(session: .none, query: .read(.statistics))
         let reply = group.ask(request, of: (leader + 1) % 3)
         guard case .notLeader(let hint, let masters)? = reply else {
             Issue.record("a follower answered \(String(describing: reply))")
@@ -171,7 +171,7 @@ import Wire
         group.servers[0].isUp = false
         let peer = Peer.server(group.servers[0].id)
         let isKnown = { () -> Bool in
-            guard case .map(let map) = group.query(.map(after: SetID(rawValue: 0))) else {
+            guard case .map(let map) = group.query(.admin(.map(after: SetID(rawValue: 0)))) else {
                 return false
             }
             return map.sets.contains { $0.id == set && $0.copies.contains { $0.stored == 77 } }
@@ -208,23 +208,24 @@ import Wire
         let two = try #require(group.openSession(2))
         let file = try #require(group.create(one, 1, "a", open: true))
         let other = try #require(group.create(one, 2, "b"))
-        guard case .outcome(.opened) = group.query(.open(other.inode), two) else {
+        guard case .outcome(.opened) = group.query(.session(.open(other.inode)), two) else {
             Issue.record("not opened")
             return
         }
         #expect(group.change(two, 1, .unlink(parent: .root, name: [97])) == .done)
         #expect(group.change(one, 3, .unlink(parent: .root, name: [98])) == .done)
         for inode in [file.inode, other.inode] {
-            guard case .outcome(.entry(let attributes)) = group.query(.attributes(inode)) else {
+            guard case .outcome(.entry(let attributes)) = group.query(.read(.attributes(inode)))
+            else {
                 Issue.record("gone")
                 return
             }
             #expect(attributes.links == 0)
         }
         #expect(group.change(two, 2, .releaseOrphans([other.inode])) == .done)
-        #expect(group.query(.attributes(other.inode)) == .outcome(.failed(.stale)))
+        #expect(group.query(.read(.attributes(other.inode))) == .outcome(.failed(.stale)))
         #expect(group.change(one, 4, .closeSession) == .done)
-        #expect(group.query(.attributes(file.inode)) == .outcome(.failed(.stale)))
+        #expect(group.query(.read(.attributes(file.inode))) == .outcome(.failed(.stale)))
     }
 
     @Test("A file that is removed between a lookup and its open can still be opened (K13)")
@@ -235,11 +236,13 @@ import Wire
         )
         let seen = try #require(group.create(remover, 1, "a"))
         let unseen = try #require(group.create(remover, 2, "b"))
-        #expect(group.query(.lookup(parent: .root, name: [97]), reader) == .outcome(.entry(seen)))
+        #expect(
+            group.query(.read(.lookup(parent: .root, name: [97])), reader) == .outcome(.entry(seen))
+        )
         #expect(group.change(remover, 3, .unlink(parent: .root, name: [97])) == .done)
         #expect(group.change(remover, 4, .unlink(parent: .root, name: [98])) == .done)
-        #expect(group.query(.open(unseen.inode), reader) == .outcome(.failed(.stale)))
-        guard case .outcome(.opened) = group.query(.open(seen.inode), reader) else {
+        #expect(group.query(.session(.open(unseen.inode)), reader) == .outcome(.failed(.stale)))
+        guard case .outcome(.opened) = group.query(.session(.open(seen.inode)), reader) else {
             Issue.record("the file was freed before its open")
             return
         }
@@ -259,7 +262,7 @@ import Wire
         }
         #expect(orphans == [file.inode])
         #expect(group.change(one, 3, .releaseOrphans(orphans)) == .done)
-        #expect(group.query(.attributes(file.inode)) == .outcome(.failed(.stale)))
+        #expect(group.query(.read(.attributes(file.inode))) == .outcome(.failed(.stale)))
     }
 
     @Test("It holds them for who did not say what is open, and then for who said so, at any time")
@@ -291,7 +294,7 @@ import Wire
         #expect(try orphans() == [])
         #expect(change(two, .unlink(parent: .root, name: [97])) == .done)
         #expect(try orphans() == [files[0].inode])
-        let told = MetadataQuery.opened([files[1].inode], isAll: true)
+        let told = MetadataQuery.session(.opened([files[1].inode], isAll: true))
         #expect(group.query(told, one) == .outcome(.done))
         #expect(change(two, .unlink(parent: .root, name: [98])) == .done)
         #expect(change(two, .unlink(parent: .root, name: [99])) == .done)
@@ -311,7 +314,7 @@ import Wire
             return
         }
         group.run(milliseconds: 13_000)
-        #expect(group.query(.attributes(file.inode)) == .outcome(.failed(.stale)))
+        #expect(group.query(.read(.attributes(file.inode))) == .outcome(.failed(.stale)))
         #expect(group.change(one, 2, .renewSession) == .sessionDead)
     }
 

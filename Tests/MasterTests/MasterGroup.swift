@@ -469,7 +469,7 @@ final class MasterGroup {
         return attributes
     }
     func status() -> CellStatus? {
-        guard case .status(let status) = query(.status) else { return nil }
+        guard case .status(let status) = query(.admin(.status)) else { return nil }
         return status
     }
 }

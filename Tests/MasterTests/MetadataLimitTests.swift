@@ -16,7 +16,7 @@ func delegationsAtMetadataLimit() throws {
         let value = [UInt8](repeating: 1, count: bytes)
         let change = Change.setExtendedAttribute(directory, name: [1], value: value, flags: [])
         try #require(cell.change(.journal([JournalEntry(time: .zero, change: change)])) == .done)
-        let reply = cell.group.query(.wanted(Backlog(), leader: 0), cell.session)
+        let reply = cell.group.query(.session(.wanted(Backlog(), leader: 0)), cell.session)
         guard case .wanted(let recalled, _, _)? = reply else { throw FileError.io }
         return recalled
     }

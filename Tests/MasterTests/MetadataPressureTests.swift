@@ -16,7 +16,7 @@ extension VolumeGroup {
         group.run(milliseconds: 10)
     }
     fileprivate func spaceFacts() throws -> SpaceFacts {
-        guard case .cell(.space(let space))? = group.query(.cell(.space)) else {
+        guard case .cell(.space(let space))? = group.query(.admin(.cell(.space))) else {
             throw FileError.io
         }
         return space

@@ -11,11 +11,11 @@ extension MasterGroup {
     ) -> Outcome? { change(session, number, .operate(operation)) }
 
     fileprivate func members(_ set: SetID) -> [DiskID] {
-        guard case .map(let map) = query(.map(after: SetID(rawValue: 0))) else { return [] }
+        guard case .map(let map) = query(.admin(.map(after: SetID(rawValue: 0)))) else { return [] }
         return map.sets.first { $0.id == set }?.configuration.members ?? []
     }
     fileprivate var operations: CellOperations? {
-        guard case .operations(let status) = query(.operations) else { return nil }
+        guard case .operations(let status) = query(.admin(.operations)) else { return nil }
         return status
     }
     /// Four servers and a set on the first three of them, with something in it.

@@ -67,14 +67,14 @@ extension MasterGroup {
         try group.send(.unlock([.names(of: directory)]), sessions[0], 3, id: 2)
         let leader = try group.watch(sessions[1], id: 1_000_009)
         func share(_ number: UInt64) -> MetadataQuery {
-            .share(directory, number: number, leader: leader)
+            .session(.share(directory, number: number, leader: leader))
         }
         _ = group.query(share(1), sessions[1])
         let change = isDelegation ? .delegate([directory], names: 10) : creation(in: directory)
         try group.send(change, sessions[0], 4, id: 1)
         group.run(milliseconds: 200)
         #expect(group.outcome(1) == nil)
-        for (id, query) in [.unshare([directory], through: 1), share(2)].enumerated() {
+        for (id, query) in [.session(.unshare([directory], through: 1)), share(2)].enumerated() {
             let request = MetadataRequest(session: sessions[1], query: query)
             group.deliver(
                 request.frame(request: 1_000_003 + UInt64(id)),
@@ -92,10 +92,12 @@ extension MasterGroup {
         let (group, sessions, _) = try MasterGroup.withFile()
         let directory = try group.makeDelegated(sessions[0], 2)
         try group.send(creation(in: directory), sessions[1], 1, id: 1)
-        #expect(group.query(.withdraw(RequestNumber(rawValue: 1)), sessions[1]) == .outcome(.done))
+        #expect(
+            group.query(.session(.withdraw(RequestNumber(rawValue: 1))), sessions[1])
+                == .outcome(.done))
         try group.send(.unlock([.names(of: directory)]), sessions[0], 3, id: 2)
         #expect(group.outcome(1) == .failed(.interrupted))
-        let lookup = MetadataQuery.lookup(parent: directory, name: Array("x".utf8))
+        let lookup = MetadataQuery.read(.lookup(parent: directory, name: Array("x".utf8)))
         #expect(group.query(lookup, sessions[1]) == .outcome(.failed(.notFound)))
     }
 

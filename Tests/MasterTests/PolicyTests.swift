@@ -9,20 +9,22 @@ import Wire
 extension MasterGroup {
     fileprivate func lead(with index: Int) throws {
         run(milliseconds: 500)
-        if leader != index { _ = query(.order(.transfer(MasterID(rawValue: UInt16(index + 1))))) }
+        if leader != index {
+            _ = query(.admin(.order(.transfer(MasterID(rawValue: UInt16(index + 1))))))
+        }
         try #require(run { $0.leader == index })
         run(milliseconds: 500)
     }
     fileprivate func events(_ kinds: CellEvent.Kind...) -> [CellEvent] {
-        guard case .events(let events) = query(.events(after: 0)) else { return [] }
+        guard case .events(let events) = query(.admin(.events(after: 0))) else { return [] }
         return events.filter { kinds.contains($0.kind) }
     }
     fileprivate var memberCounts: Set<Int> {
-        guard case .map(let map) = query(.map(after: SetID(rawValue: 0))) else { return [] }
+        guard case .map(let map) = query(.admin(.map(after: SetID(rawValue: 0)))) else { return [] }
         return Set(map.sets.map(\.configuration.members.count))
     }
     fileprivate var keyNames: [String] {
-        guard case .keys(let keys) = query(.keys) else { return [] }
+        guard case .keys(let keys) = query(.read(.keys)) else { return [] }
         return keys.map(\.name)
     }
     /// Creates a key that expires after so many seconds.

@@ -17,7 +17,7 @@ import Wire
     }
 
     private func forward(_ request: UInt64, to master: Int) {
-        let frame = MetadataRequest(session: .none, query: .format).frame(request: request)
+        let frame = MetadataRequest(session: .none, query: .read(.format)).frame(request: request)
         group.deliver(
             frame.forwarded(to: MasterID(rawValue: UInt16(master + 1))),
             from: .client(ConnectionID(rawValue: 5)), to: follower)

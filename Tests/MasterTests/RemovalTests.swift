@@ -9,11 +9,11 @@ import Wire
 
 extension MasterGroup {
     fileprivate var map: [SetStatus] {
-        guard case .map(let map) = query(.map(after: SetID(rawValue: 0))) else { return [] }
+        guard case .map(let map) = query(.admin(.map(after: SetID(rawValue: 0)))) else { return [] }
         return map.sets
     }
     fileprivate var operations: CellOperations? {
-        guard case .operations(let status) = query(.operations) else { return nil }
+        guard case .operations(let status) = query(.admin(.operations)) else { return nil }
         return status
     }
     fileprivate func server(_ index: Int) -> ServerStatus? {

@@ -19,7 +19,7 @@ extension MasterGroup {
     }
 
     fileprivate var allSets: [SetStatus] {
-        guard case .map(let map) = query(.map(after: .none)) else { return [] }
+        guard case .map(let map) = query(.admin(.map(after: .none))) else { return [] }
         return map.sets
     }
 
@@ -77,7 +77,7 @@ extension MasterGroup {
     }
 
     fileprivate var latestPlan: Rebalance? {
-        guard case .operations(let operations) = query(.operations) else { return nil }
+        guard case .operations(let operations) = query(.admin(.operations)) else { return nil }
         return operations.rebalance
     }
 }

@@ -14,7 +14,7 @@ import Wire
         group.run(milliseconds: 1_000)
         let session = try #require(group.openSession(1))
         func offeredDisks() -> Set<DiskID>? {
-            let reply = group.query(.report(ClientReport(wantedBytes: 1 << 20)), session)
+            let reply = group.query(.session(.report(ClientReport(wantedBytes: 1 << 20))), session)
             guard case .spaceReserved(let space) = reply else { return nil }
             return Set(space.sets.flatMap(\.configuration.members))
         }
@@ -40,7 +40,7 @@ import Wire
         func part(_ free: UInt64) -> UInt64 { free * gib / 100 * 95 }
         #expect(
             capacities == [3 * gib + part(10), gib + part(10), gib + part(10), gib + part(30)])
-        guard case .statistics(let statistics) = group.query(.statistics) else {
+        guard case .statistics(let statistics) = group.query(.read(.statistics)) else {
             Issue.record("no statistics")
             return
         }
@@ -59,9 +59,9 @@ import Wire
     func newLeader() throws {
         let group = MasterGroup(masters: 3, servers: 4)
         group.run(milliseconds: 1_000)
-        let before = group.query(.statistics)
+        let before = group.query(.read(.statistics))
         group.crash(try #require(group.leader))
-        #expect(group.query(.statistics) == before)
+        #expect(group.query(.read(.statistics)) == before)
         guard case .statistics(let statistics) = before else {
             Issue.record("no statistics")
             return

@@ -26,7 +26,8 @@ final class VolumeGroup {
         try #require(change(.volume(.create(directory))) == .done)
         group.run(milliseconds: 3_000)
         guard
-            case .volume(.volumes(let all, _, _, _))? = group.query(.volume(.volumes(after: .none)))
+            case .volume(.volumes(let all, _, _, _))? = group.query(
+                .read(.volume(.volumes(after: .none))))
         else { throw FileError.io }
         volume = try #require(all.first).volume.id
         try set(goal: goal)
@@ -52,7 +53,7 @@ final class VolumeGroup {
         return (attributes, layout.chunks.first?.set)
     }
     var sets: [SetConfiguration] {
-        guard case .map(let map)? = group.query(.map(after: .none)) else { return [] }
+        guard case .map(let map)? = group.query(.admin(.map(after: .none))) else { return [] }
         return map.sets.map(\.configuration)
     }
     func configuration(of set: SetID?) -> SetConfiguration? { sets.first { $0.set == set } }
@@ -61,7 +62,8 @@ final class VolumeGroup {
         change(.volume(.snapshot(volume, name: name, .manual, identity: 1)))
     }
     var snapshots: [VolumeSnapshot] {
-        guard case .volume(.snapshots(let all))? = group.query(.volume(.snapshots(volume))) else {
+        guard case .volume(.snapshots(let all))? = group.query(.read(.volume(.snapshots(volume))))
+        else {
             return []
         }
         return all

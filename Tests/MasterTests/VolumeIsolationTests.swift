@@ -10,7 +10,7 @@ extension VolumeGroup {
     fileprivate func status(at root: InodeID) throws -> VolumeStatus {
         guard
             case .volume(.volumeDetails(let found, _, _, _))? = group.query(
-                .volume(.volumeAt(root)))
+                .read(.volume(.volumeAt(root))))
         else { throw FileError.io }
         return try #require(found.first)
     }
@@ -30,7 +30,7 @@ extension VolumeGroup {
         let term = try group.watch(session, id: 1_000_001)
         guard
             case .outcome(.entry)? = group.query(
-                .share(directory, number: 1, leader: term), session)
+                .session(.share(directory, number: 1, leader: term)), session)
         else { throw FileError.io }
     }
 }
@@ -47,7 +47,7 @@ extension VolumeGroup {
         #expect(cell.change(.operate(.allow(key))) == .done)
         cell.group.keyID = key.id
         let silent = try #require(cell.group.openSession(2))
-        _ = cell.group.query(.open(isInside ? file : other), silent)
+        _ = cell.group.query(.session(.open(isInside ? file : other)), silent)
         cell.group.keyID = 0
         #expect(try cell.awaitedSession(creating: root) == (isInside && !isReadOnly ? silent : nil))
     }

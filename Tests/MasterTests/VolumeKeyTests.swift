@@ -31,7 +31,7 @@ private final class ManagedCell {
     private func convert(_ directory: InodeID) throws -> VolumeID {
         try #require(cell.change(.volume(.create(directory))) == .done)
         cell.group.run(milliseconds: 1_000)
-        return try #require(volumes(cell.group.query(.volume(.volumeAt(directory))))?.first)
+        return try #require(volumes(cell.group.query(.read(.volume(.volumeAt(directory)))))?.first)
             .volume.id
     }
     private func withKey<Value>(_ body: () -> Value) -> Value {
@@ -51,7 +51,9 @@ private final class ManagedCell {
     func snapshot(of volume: VolumeID) throws -> BarrierNumber {
         try #require(
             cell.change(.volume(.snapshot(volume, name: "s", .manual, identity: 1))) == .done)
-        guard case .volume(.snapshots(let all))? = cell.group.query(.volume(.snapshots(volume)))
+        guard
+            case .volume(.snapshots(let all))? = cell.group.query(
+                .read(.volume(.snapshots(volume))))
         else { throw FileError.io }
         return try #require(all.first).id
     }
@@ -84,7 +86,8 @@ private func volumes(_ reply: MetadataReply?) -> [VolumeStatus]? {
             for change in changes + [.remove(volume)] {
                 #expect(managed.change(change) == .failed(.stale), "\(change)")
             }
-            #expect(managed.ask(.volume(.snapshotDetails(volume))) == .outcome(.failed(.stale)))
+            #expect(
+                managed.ask(.read(.volume(.snapshotDetails(volume)))) == .outcome(.failed(.stale)))
         }
         for change in managed.changes(of: managed.own, try managed.snapshot(of: managed.own)) {
             #expect(managed.change(change) == .done, "\(change)")
@@ -111,14 +114,17 @@ private func volumes(_ reply: MetadataReply?) -> [VolumeStatus]? {
     func listings() throws {
         let managed = try ManagedCell()
         for query in [VolumeQuery.volumes(after: .none), .volumeDetails(after: .none)] {
-            let listed = try #require(volumes(managed.ask(.volume(query))))
+            let listed = try #require(volumes(managed.ask(.read(.volume(query)))))
             #expect(listed.map(\.path) == [Array("/own".utf8)])
             #expect(listed.map(\.volume.parent) == [.none])
         }
         for directory in [managed.key.root, managed.cell.directory] {
-            #expect(volumes(managed.ask(.volume(.volumeAt(directory)))) == [])
+            #expect(volumes(managed.ask(.read(.volume(.volumeAt(directory))))) == [])
         }
-        for query in [MetadataQuery.status, .volume(.staleMirrors), .volume(.shortfalls(from: 0))] {
+        for query in [
+            MetadataQuery.admin(.status), .read(.volume(.staleMirrors)),
+            .read(.volume(.shortfalls(from: 0))),
+        ] {
             #expect(managed.ask(query) == .outcome(.failed(.notPermitted)))
         }
     }
@@ -130,7 +136,7 @@ private func volumes(_ reply: MetadataReply?) -> [VolumeStatus]? {
             #expect(managed.change(change) == .failed(.notPermitted), "\(change)")
         }
         for query in [VolumeQuery.volumeDetails(after: .none), .snapshots(managed.own)] {
-            #expect(managed.ask(.volume(query)) == .outcome(.failed(.notPermitted)))
+            #expect(managed.ask(.read(.volume(query))) == .outcome(.failed(.notPermitted)))
         }
     }
 
@@ -162,12 +168,12 @@ private func volumes(_ reply: MetadataReply?) -> [VolumeStatus]? {
             group.change(session, 2, .operate(.allow(reading))) == .refused(Refusal(.badSetting, 0))
         )
         #expect(group.change(session, 3, .operate(.allow(key))) == .done)
-        #expect(group.query(.keys) == .keys([key]))
+        #expect(group.query(.read(.keys)) == .keys([key]))
 
         // A client of an older release gets a key that it can decode.
         let (leader, older) = (try #require(group.leader), Peer.client(ConnectionID(rawValue: 99)))
         group.deliver(.connected(older, version: Feature.volumes.version), to: leader)
-        let request = MetadataRequest(session: .none, query: .keys).frame(request: 9_999)
+        let request = MetadataRequest(session: .none, query: .read(.keys)).frame(request: 9_999)
         group.deliver(request, from: older, to: leader)
         group.run(milliseconds: 100)
         #expect(group.replies[9_999] == .keys([ordinary]))

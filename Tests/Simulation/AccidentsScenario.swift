@@ -14,6 +14,7 @@
 
 import Base
 import Client
+import ClientAdmin
 import FileTree
 import Master
 import MasterState

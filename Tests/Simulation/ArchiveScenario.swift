@@ -18,7 +18,9 @@
 import Base
 import ChunkServer
 import Client
+import ClientAdmin
 import FileTree
+import LayerWorker
 import Master
 import MasterState
 import Node

@@ -10,6 +10,8 @@
 
 import Base
 import Client
+import ClientData
+import ClientSessions
 import Node
 import Store
 import Wire

@@ -160,7 +160,7 @@ final class DataClient: SimClient {
     func refresh(_ set: SetID) {
         guard isAsking[set] == nil else { return }
         isAsking[set] = true
-        begin(.metadata(MetadataRequest(session: session, query: .sets([set]))))
+        begin(.metadata(MetadataRequest(session: session, query: .read(.sets([set])))))
     }
 
     // MARK: Work
@@ -384,7 +384,7 @@ final class DataClient: SimClient {
             learn(layout.inode, first, layout)
         case .sets(let views):
             for view in views { learn(view) }
-            if case .query(.sets(let sets)) = request.body {
+            if case .query(.read(.sets(let sets))) = request.body {
                 for set in sets { isAsking[set] = nil }
             }
         case .outcome(let outcome) where takeFile(outcome): break

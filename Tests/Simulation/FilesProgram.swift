@@ -3,6 +3,8 @@
 
 import Base
 import Client
+import ClientData
+import ClientSessions
 import Wire
 
 /// The threads of a program in one process.
@@ -129,7 +131,7 @@ final class FilesProgram: SimProgram, @unchecked Sendable {
             // A typed throw can't pass through the closure.
             let result = bytes[done...].withUnsafeBytes { raw in
                 Result { () throws(FileError) in
-                    try files.writeSome(file, at: offset, raw, appends: appends)
+                    try files.editor.writeSome(file, at: offset, raw, appends: appends)
                 }
             }
             done += try result.get().count

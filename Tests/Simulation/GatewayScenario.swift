@@ -3,6 +3,8 @@
 
 import Base
 import Client
+import ClientAdmin
+import LayerWorker
 import Wire
 
 class GatewayScenario: StoryScenario, @unchecked Sendable {

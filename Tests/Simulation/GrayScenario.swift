@@ -10,6 +10,9 @@
 import Base
 import ChunkServer
 import Client
+import ClientAdmin
+import ClientData
+import ClientSessions
 import Master
 import Node
 import Platform

@@ -8,6 +8,7 @@
 
 import Base
 import Client
+import ClientKernel
 import Wire
 
 final class HistoriesScenario: StoryScenario, Scenario, @unchecked Sendable {
@@ -30,7 +31,7 @@ final class HistoriesScenario: StoryScenario, Scenario, @unchecked Sendable {
     private lazy var kernels = programs.map(SimKernel.init)
     private var directories: [InodeID] = []
     private var model: [Int: File] = [:]
-    private var held: [[SimKernel.Handle]] = [[], []]
+    private var held: [[KernelHandle]] = [[], []]
     private var inodes: Set<InodeID> = []
     private var stamp: UInt8 = 0
 
@@ -227,7 +228,7 @@ final class HistoriesScenario: StoryScenario, Scenario, @unchecked Sendable {
             perform(programs[mount]) { [self] program in
                 for handle in held[mount] { try kernels[mount].close(handle) }
                 for inode in inodes.sorted() {
-                    program.files.kernelCache.forget(inode, count: .max)
+                    program.process.kernelCache.forget(inode, count: .max)
                 }
             }
         }

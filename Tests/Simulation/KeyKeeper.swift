@@ -7,6 +7,8 @@
 
 import Base
 import Client
+import ClientAdmin
+import ClientSessions
 
 /// The operator and the stranger; see the head of the file.
 final class KeyKeeper: @unchecked Sendable {

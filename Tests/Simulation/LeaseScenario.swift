@@ -175,7 +175,7 @@ final class LeaseScenario: Scenario, WorldObserver, SimClient {
     }
 
     private func order(_ order: MasterOrder, _ leader: SimNode) {
-        let request = MetadataRequest(session: .none, query: .order(order))
+        let request = MetadataRequest(session: .none, query: .admin(.order(order)))
         world.send(request.frame(request: .max), fromClient: place, to: leader.place)
     }
 
@@ -210,7 +210,7 @@ final class LeaseScenario: Scenario, WorldObserver, SimClient {
     func timer(_ token: Int) {
         for leader in leaders.keys.sorted() {
             queries.append(applied)
-            let request = MetadataRequest(session: .none, query: .format)
+            let request = MetadataRequest(session: .none, query: .read(.format))
             world.send(request.frame(request: UInt64(queries.count)), fromClient: place, to: leader)
         }
         world.plan(timer: 0, client: place, after: .milliseconds(10))

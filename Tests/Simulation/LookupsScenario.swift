@@ -9,6 +9,8 @@
 
 import Base
 import Client
+import ClientData
+import ClientSessions
 import Master
 import Node
 import Wire

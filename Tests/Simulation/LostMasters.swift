@@ -20,10 +20,10 @@ struct DumpReader {
     /// What to ask next; nil: the dump is whole.
     var next: MetadataQuery? {
         guard dump == nil else { return nil }
-        guard let slot else { return .status }
-        guard let mark else { return .checkpoint(since: slot) }
+        guard let slot else { return .admin(.status) }
+        guard let mark else { return .admin(.checkpoint(since: slot)) }
         let number = plan == nil ? .plan : CheckpointPart(rawValue: UInt32(blocks.count))
-        return .part(mark, number, offset: UInt32(part.count))
+        return .admin(.part(mark, number, offset: UInt32(part.count)))
     }
 
     mutating func take(_ reply: MetadataReply) {

@@ -85,7 +85,7 @@ final class MasterOperator: SimClient {
     private func send(_ order: MasterOrder) {
         open = order
         request += 1
-        let message = MetadataRequest(session: .none, query: .order(order))
+        let message = MetadataRequest(session: .none, query: .admin(.order(order)))
         world.say("operator: \(order)")
         world.send(message.frame(request: request), fromClient: place, to: leader)
         world.plan(timer: Int(request), client: place, after: .milliseconds(400))

@@ -186,7 +186,7 @@ struct MetadataReplay {
         _ query: MetadataQuery, _ reply: MetadataReply, _ session: SessionID, low: Slot,
         high: Slot
     ) -> Result<Slot, Wrong> {
-        if case .close = query { return .success(low) }
+        if case .session(.close) = query { return .success(low) }
         if case .outcome(.sessionDead) = reply { return .success(low) }
         guard high.rawValue < UInt64(states.count) else {
             return .failure(
@@ -244,21 +244,21 @@ extension FileTree {
     fileprivate func answers(
         _ query: MetadataQuery, of session: SessionID, with reply: MetadataReply
     ) -> Bool {
-        if case .open(let inode) = query, isForeignOrphan(inode, for: session) {
+        if case .session(.open(let inode)) = query, isForeignOrphan(inode, for: session) {
             return reply == .outcome(.failed(.stale))
         }
         do throws(FileError) {
             switch (query, reply) {
-            case (.obstacle(let lock), _):
+            case (.read(.obstacle(let lock)), _):
                 let found = obstacle(to: lock, of: session)
                 return reply == .outcome(found.map { .held($0.session, $0.lock) } ?? .done)
-            case (.lookup(let parent, let name), .outcome(.entry(let told))):
+            case (.read(.lookup(let parent, let name)), .outcome(.entry(let told))):
                 return try lookup(parent, name) == told
-            case (.attributes(let inode), .outcome(.entry(let told))):
+            case (.read(.attributes(let inode)), .outcome(.entry(let told))):
                 return try attributes(of: inode) == told
-            case (.readLink(let inode), .bytes(let told)): return try readLink(inode) == told
+            case (.read(.readLink(let inode)), .bytes(let told)): return try readLink(inode) == told
             case (
-                .readDirectory(let inode, let after, let limit, let full),
+                .read(.readDirectory(let inode, let after, let limit, let full)),
                 .directory(let told, let end)
             ):
                 let page = try readDirectory(
@@ -273,9 +273,9 @@ extension FileTree {
                     if mayBeUnknown, told.attributes == nil { entry.attributes = nil }
                     return entry == told
                 }
-            case (.extendedAttribute(let inode, let name), .bytes(let told)):
+            case (.read(.extendedAttribute(let inode, let name)), .bytes(let told)):
                 return try extendedAttribute(inode, name) == told
-            case (.open(let inode), .outcome(.opened(let told, let place))):
+            case (.session(.open(let inode)), .outcome(.opened(let told, let place))):
                 let count = UInt32(Limits.chunksPerAllocation)
                 let layout = try layout(inode, first: 0, count: count)
                 let attributes = try attributes(of: inode)
@@ -291,12 +291,13 @@ extension FileTree {
         _ query: MetadataQuery, with reply: MetadataReply
     ) throws(FileError) -> Bool {
         switch query {
-        case .lookup(let parent, let name): _ = try lookup(parent, name)
-        case .attributes(let inode), .open(let inode): _ = try attributes(of: inode)
-        case .readLink(let inode): _ = try readLink(inode)
-        case .readDirectory(let inode, let after, let limit, let full):
+        case .read(.lookup(let parent, let name)): _ = try lookup(parent, name)
+        case .read(.attributes(let inode)), .session(.open(let inode)):
+            _ = try attributes(of: inode)
+        case .read(.readLink(let inode)): _ = try readLink(inode)
+        case .read(.readDirectory(let inode, let after, let limit, let full)):
             _ = try readDirectory(inode, after: after, limit: limit, withAttributes: full)
-        case .extendedAttribute(let inode, let name): _ = try extendedAttribute(inode, name)
+        case .read(.extendedAttribute(let inode, let name)): _ = try extendedAttribute(inode, name)
         default: return true
         }
         return false

@@ -260,18 +260,20 @@ final class MetadataClient: SimClient {
     private func question() -> MetadataQuery {
         if locks, random.chance(1, of: 4) {
             return random.chance(1, of: 2)
-                ? .obstacle(to: lock()) : .awaitLock(lock(), atMost: .milliseconds(50))
+                ? .read(.obstacle(to: lock()))
+                : .session(.awaitLock(lock(), atMost: .milliseconds(50)))
         }
         switch random.below(7) {
-        case 0, 1: return .lookup(parent: directory(), name: name())
-        case 2: return .attributes(inode())
+        case 0, 1: return .read(.lookup(parent: directory(), name: name()))
+        case 2: return .read(.attributes(inode()))
         case 3:
-            return .readDirectory(
-                directory(), after: UInt64(random.below(3)), limit: 100,
-                withAttributes: random.chance(1, of: 2))
-        case 4: return .extendedAttribute(inode(), name: Array("user.a".utf8))
-        case 5: return .open(inode())
-        default: return .close(inode())
+            return .read(
+                .readDirectory(
+                    directory(), after: UInt64(random.below(3)), limit: 100,
+                    withAttributes: random.chance(1, of: 2)))
+        case 4: return .read(.extendedAttribute(inode(), name: Array("user.a".utf8)))
+        case 5: return .session(.open(inode()))
+        default: return .session(.close(inode()))
         }
     }
 

@@ -4,6 +4,9 @@
 
 import Base
 import Client
+import ClientData
+import ClientKernel
+import ClientSessions
 import Platform
 import Wire
 
@@ -140,7 +143,7 @@ final class NamesProgram: SimProgram, @unchecked Sendable {
                     ? files.lookup(place.directory, place.name)
                     : files.lookupName(place.directory, place.name).attributes)
         } catch { found = .failure(error) }
-        files.kernelCache.withCacheTTL(place.directory) { belief in
+        process.kernelCache.withCacheTTL(place.directory) { belief in
             guard let belief else { return }
             believed[place] = (found, world.now + belief)
             if history.maker(of: place.directory) != process.number { reached.insert("taken-over") }

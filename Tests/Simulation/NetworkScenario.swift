@@ -9,6 +9,7 @@
 
 import Base
 import Client
+import ClientAdmin
 import Consensus
 import Master
 import Node

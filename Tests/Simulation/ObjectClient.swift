@@ -1,7 +1,6 @@
 // The requests of an S3 client, as calls of one gateway's `ObjectStore`.
 
 import Base
-import Client
 import MartletKit
 import S3Gateway
 import S3Protocol

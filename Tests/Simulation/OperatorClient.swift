@@ -77,7 +77,7 @@ final class OperatorClient: SimClient {
         } else if let query = reader?.next {
             begin(MetadataRequest(session: session, query: query))
         } else if wantsMap {
-            begin(MetadataRequest(session: session, query: .map(after: SetID(rawValue: 0))))
+            begin(MetadataRequest(session: session, query: .admin(.map(after: SetID(rawValue: 0)))))
         } else if !queue.isEmpty {
             let number = RequestNumber(rawValue: nextNumber)
             nextNumber += 1

@@ -10,6 +10,9 @@
 
 import Base
 import Client
+import ClientAdmin
+import ClientData
+import ClientSessions
 import Wire
 
 final class OverlaysScenario: StoryScenario, Scenario, @unchecked Sendable {
@@ -342,10 +345,10 @@ final class OverlaysScenario: StoryScenario, Scenario, @unchecked Sendable {
         prepare(length: 2 * Self.block)
         observer.process.rewrite = { frame in
             guard let request = try? OverlayWrite(frame),
-                case .layer(var read, let length) = request.fill
+                case .layer(let length, var read) = request.fill
             else { return frame }
             read.context.permits = []
-            return OverlayWrite(request.write, fill: .layer(read, length: length)).frame()
+            return OverlayWrite(request.write, fill: .layer(length: length, read)).frame()
         }
         use(observer) { [self] file in
             let (requests, _) = try cost(of: observer) { try write(at: 100, file, by: observer) }

@@ -9,6 +9,8 @@
 
 import Base
 import Client
+import ClientData
+import ClientKernel
 import Wire
 
 final class PagesScenario: StoryScenario, Scenario, @unchecked Sendable {
@@ -22,7 +24,7 @@ final class PagesScenario: StoryScenario, Scenario, @unchecked Sendable {
     private let length: Int
     private lazy var kernel = SimKernel(observer)
     private var directory = InodeID.root
-    private var handles: [SimKernel.Handle] = []
+    private var handles: [KernelHandle] = []
     private var written: [OpenFile] = []
 
     init(seed: UInt64, random: inout SeededRandom) {
@@ -154,7 +156,7 @@ final class PagesScenario: StoryScenario, Scenario, @unchecked Sendable {
         if random.chance(1, of: 2) { openHandle() }
         rewrite(to: 1)
         expectContent(version(1))
-        rewrite { try $0.files.allocate($1, 0..<50, isZeroed: true, keepsSize: true) }
+        rewrite { try $0.files.editor.allocate($1, 0..<50, isZeroed: true, keepsSize: true) }
         expectContent([UInt8](repeating: 0, count: 50) + version(1)[50...])
         rewrite { [self] program, file in
             for size in [0, length] { try program.resize(file.inode, to: size) }
@@ -163,7 +165,8 @@ final class PagesScenario: StoryScenario, Scenario, @unchecked Sendable {
         rewrite { [self] program, file in
             let source = try program.open(2, in: .root)
             try program.write(version(2), to: source)
-            _ = try program.files.copy(source, from: 0, to: file, at: 0, count: UInt64(length))
+            _ = try program.files.editor.copy(
+                source, from: 0, to: file, at: 0, count: UInt64(length))
         }
         expectContent(version(2))
         expectCached(version(2))
@@ -197,7 +200,7 @@ final class PagesScenario: StoryScenario, Scenario, @unchecked Sendable {
         perform(observer) { [self] in written.append(try $0.open(0, in: directory)) }
         func allocate(isPunch: Bool, expecting content: [UInt8]) {
             perform(observer) { [self] program in
-                try program.files.allocate(
+                try program.files.editor.allocate(
                     written[0], 20..<50, isZeroed: isPunch, keepsSize: isPunch)
                 try program.files.sync(written[0])
                 expect(try program.get(0, in: directory) == content, "stale-size", "fallocate")
@@ -287,7 +290,9 @@ final class PagesScenario: StoryScenario, Scenario, @unchecked Sendable {
     private func rewriteDuringPrefill() {
         openHandle()
         observer.process.start { [self] in
-            let isFilled = try? kernel.prefill(handles[0]) { observer.sleep(.milliseconds(900)) }
+            let isFilled = try? kernel.prefill(handles[0]) { [self] in
+                observer.sleep(.milliseconds(900))
+            }
             expect(isFilled == true, "staging", "the mount has not prefilled")
         }
         wait(.milliseconds(100))

@@ -2,6 +2,8 @@
 
 import Base
 import Client
+import ClientData
+import ClientSessions
 
 final class PromisesProgram: SimProgram, @unchecked Sendable {
     private static let access = OpenOptions(read: true, write: true)

@@ -18,6 +18,8 @@
 
 import Base
 import Client
+import ClientData
+import ClientSessions
 import Node
 import Store
 import Wire
@@ -273,7 +275,7 @@ final class PromisesScenario: StoryScenario, Scenario, @unchecked Sendable {
         try writer.write([Program.content(old)[0]], to: file)
         try writer.put(old + 1, in: directory)
         if random.chance(1, of: 2) {
-            try writer.files.allocate(file, 0..<1, isZeroed: true, keepsSize: true)
+            try writer.files.editor.allocate(file, 0..<1, isZeroed: true, keepsSize: true)
         } else {
             try writer.write([0], to: file)
         }
@@ -299,7 +301,8 @@ final class PromisesScenario: StoryScenario, Scenario, @unchecked Sendable {
             if way == 1 { try program.resize(file.inode, to: end) }
             if way == 2 { try program.write([0], to: file, at: end - 1) }
             if way == 3 {
-                try program.files.allocate(file, 0..<UInt64(end), isZeroed: false, keepsSize: false)
+                try program.files.editor.allocate(
+                    file, 0..<UInt64(end), isZeroed: false, keepsSize: false)
             }
             let size = Int(before.size)
             let expected =

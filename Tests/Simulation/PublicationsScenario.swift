@@ -12,6 +12,8 @@
 
 import Base
 import Client
+import ClientData
+import ClientSessions
 import Wire
 
 final class PublicationsScenario: GatewayScenario, Scenario, @unchecked Sendable {
@@ -103,7 +105,7 @@ final class PublicationsScenario: GatewayScenario, Scenario, @unchecked Sendable
             value: Array("\(number)".utf8))
         new.freezes = freezes
         do throws(FileError) {
-            let published = try program.files.publish(file, new)
+            let published = try program.files.publisher.publish(file, new)
             expect(published.modified == new.modified, "whole", "the mtime differs")
             noteWinner(number)
         } catch {
@@ -219,7 +221,7 @@ final class PublicationsScenario: GatewayScenario, Scenario, @unchecked Sendable
             for depth in [3, 2, 1] {
                 nonisolated(unsafe) var trail: [Description] = []
                 perform(admin) { [self] in
-                    trail = try $0.files.describe(
+                    trail = try $0.files.publisher.describe(
                         path: path(1, 2, 3), from: root, attribute: Program.tag
                     ).trail
                 }
@@ -227,7 +229,7 @@ final class PublicationsScenario: GatewayScenario, Scenario, @unchecked Sendable
                     trail[depth].value != nil
                 else { return expect(false, "whole", "the path is \(trail)") }
                 race(losingWith: [.notFound]) { [trail] in
-                    try $0.files.remove(
+                    try $0.files.publisher.remove(
                         trail[depth - 1].attributes.inode, Program.name(depth),
                         if: trail[depth].condition)
                 }
@@ -249,7 +251,8 @@ final class PublicationsScenario: GatewayScenario, Scenario, @unchecked Sendable
             try program.put(2, old, in: root)
         }
         perform(gateways[1]) { [self] program in
-            let found = try program.files.describe(path(2, 9), in: root, attribute: Program.tag)
+            let found = try program.files.publisher.describe(
+                path(2, 9), in: root, attribute: Program.tag)
             expect(found.map { $0?.attributes.size } == [5_000, nil], "fresh", "\(found)")
             let nested = try program.fetch(path(1, 2), from: root)
             expect(nested?.1 == old, "fresh", "a closed file is incomplete")
@@ -279,7 +282,7 @@ final class PublicationsScenario: GatewayScenario, Scenario, @unchecked Sendable
             let file = try program.find(path(1, 3), from: root)?.1
             handles = file.map { [$0] } ?? []
         }
-        perform(gateways[0]) { try $0.files.remove(directory, Program.name(3), if: .any) }
+        perform(gateways[0]) { try $0.files.publisher.remove(directory, Program.name(3), if: .any) }
         wait(.seconds(15))
         perform(gateways[1]) { [self] program in
             expect(try handles.map(program.read) == [new], "whole", "an open file is gone")
@@ -365,7 +368,7 @@ final class PublicationsScenario: GatewayScenario, Scenario, @unchecked Sendable
         for number in [2, 4] { overwrite(number) }
         for number in [1, 2] {
             perform(gateways[0]) { [self] in
-                try $0.files.remove(root, Program.name(number), if: .any)
+                try $0.files.publisher.remove(root, Program.name(number), if: .any)
             }
             contents[number] = nil
         }
@@ -385,20 +388,23 @@ final class PublicationsScenario: GatewayScenario, Scenario, @unchecked Sendable
             let (files, bytes) = (program.files, Program.content(7))
             var new = program.publication(2, in: root, size: bytes.count)
             new.directories = [NewDirectory(name: Program.name(1), mode: 0o755)]
-            let directory = try files.publish(nil, new).inode
+            let directory = try files.publisher.publish(nil, new).inode
             let file = try program.stage(bytes, in: directory)
             defer { files.release(file) }
-            expectError(.exists, "refusal") { _ = try files.publish(file, new) }
+            expectError(.exists, "refusal") { _ = try files.publisher.publish(file, new) }
             expectError(.isDirectory, "refusal") {
-                _ = try files.publish(file, program.publication(1, in: root, size: 1))
+                _ = try files.publisher.publish(file, program.publication(1, in: root, size: 1))
             }
-            try files.remove(root, Program.name(1), if: .any)
+            try files.publisher.remove(root, Program.name(1), if: .any)
             expectError(.notFound, "refusal") {
-                _ = try files.publish(file, program.publication(2, in: directory, size: 1))
+                _ = try files.publisher.publish(
+                    file, program.publication(2, in: directory, size: 1))
             }
-            _ = try files.publish(file, new)
+            _ = try files.publisher.publish(file, new)
             expect(try program.fetch(path(1, 2), from: root)?.1 == bytes, "refusal", "wrong bytes")
-            expectError(.notEmpty, "refusal") { try files.remove(root, Program.name(1), if: .any) }
+            expectError(.notEmpty, "refusal") {
+                try files.publisher.remove(root, Program.name(1), if: .any)
+            }
         }
         perform(admin) { [self] program in
             let before = try chunkCount()
@@ -441,7 +447,7 @@ final class PublicationsScenario: GatewayScenario, Scenario, @unchecked Sendable
             new.staged = staged
             let other = try program.stage([1], in: root)
             expectError(.io, "refusal") {
-                _ = try program.files.publish(other, new, lockedBy: handles[0])
+                _ = try program.files.publisher.publish(other, new, lockedBy: handles[0])
             }
             for file in handles + [other] { program.files.release(file) }
         }
@@ -451,8 +457,8 @@ final class PublicationsScenario: GatewayScenario, Scenario, @unchecked Sendable
             defer { program.files.release(file) }
             var new = program.publication(5, in: root, size: 100_000)
             (new.staged, new.freezes) = (staged, program.random.chance(2, of: 3))
-            _ = try program.files.publish(file, new, lockedBy: file)
-            expectError(.notFound, "refusal") { _ = try program.files.publish(file, new) }
+            _ = try program.files.publisher.publish(file, new, lockedBy: file)
+            expectError(.notFound, "refusal") { _ = try program.files.publisher.publish(file, new) }
             if isVolume, new.freezes { try clone(path(5), as: 6, by: program) }
         }
         perform(observer) { [self] program in

@@ -2,6 +2,8 @@
 
 import Base
 import Client
+import ClientData
+import ClientSessions
 
 extension PromisesProgram {
     static let tag = Array("user.version".utf8)
@@ -35,12 +37,12 @@ extension PromisesProgram {
         defer { files.release(file) }
         var new = publication(number, in: parent, size: bytes.count, if: condition)
         adjust(&new)
-        return try files.publish(file, new)
+        return try files.publisher.publish(file, new)
     }
 
     /// Describes and opens a path. The caller releases the file.
     func find(_ path: [[UInt8]], from directory: InodeID) throws -> (Description, OpenFile)? {
-        let (trail, file) = try files.describe(
+        let (trail, file) = try files.publisher.describe(
             path: path, from: directory, attribute: Self.tag, opens: true)
         return file.map { (trail[path.count], $0) }
     }
@@ -56,9 +58,9 @@ extension PromisesProgram {
     {
         let file = try stage([], in: parent)
         defer { files.release(file) }
-        try files.clone(source, into: file)
+        try files.publisher.clone(source, into: file)
         let size = Int(files.attributes(of: file).size)
-        return try files.publish(file, publication(number, in: parent, size: size))
+        return try files.publisher.publish(file, publication(number, in: parent, size: size))
     }
 }
 

@@ -2,6 +2,7 @@
 
 import Base
 import Client
+import ClientSessions
 
 class RestartProgram {
     unowned let scenario: RestartsScenario

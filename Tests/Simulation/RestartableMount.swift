@@ -3,6 +3,9 @@
 
 import Base
 import Client
+import ClientData
+import ClientKernel
+import ClientSessions
 import Platform
 
 /// A system call of a program on the mount.
@@ -43,6 +46,10 @@ final class RestartableMount: @unchecked Sendable {
         /// Gives the kernel a handle in the reply to `request`.
         func keep(_ file: OpenFile, request: UInt64 = 0) -> UInt64 {
             files.keep(file, isDirect: false, request: request)
+            return hold(file)
+        }
+        /// The same for a handle that `SimKernel` has recorded.
+        func hold(_ file: OpenFile) -> UInt64 {
             handles[file.number] = file
             return file.number
         }
@@ -149,10 +156,8 @@ final class RestartableMount: @unchecked Sendable {
                 server.program.pause(failure == nil ? 1_000 : 20_000)
                 caller.pending = nil
                 call.reply(failure)
-                if failure != nil, let handle = call.reporting, let file = server.handles[handle] {
-                    server.files.confirmReports(of: file)
-                }
-                server.files.confirm(report)
+                let file = call.reporting.flatMap { server.handles[$0] }
+                server.files.confirm(report, of: failure == nil ? nil : file)
                 server.program.pause(15_000)
             }
         }
@@ -167,7 +172,7 @@ final class RestartableMount: @unchecked Sendable {
     func suspend() {
         scenario.perform(server.program) { [self] program in
             let end = program.process.threads.now + .seconds(60)
-            let suspension = try Suspension(of: program.files, until: end)
+            let suspension = try Suspension(of: program.process.kernelCache, until: end)
             try suspension.prepare(until: end)
             isPaused = true
             while callers.contains(where: { $0.pending?.call.waitsForLock == false }) {

@@ -15,6 +15,9 @@
 
 import Base
 import Client
+import ClientData
+import ClientKernel
+import ClientSessions
 import Wire
 
 final class RestartsScenario: StoryScenario, Scenario, @unchecked Sendable {
@@ -250,7 +253,7 @@ final class RestartsScenario: StoryScenario, Scenario, @unchecked Sendable {
         nonisolated(unsafe) var cachedUntil = Instant.zero
         waitUntil("the caching") {
             inMount { [self] server in
-                server.files.kernelCache.withCacheTTL(opened.inode) { ttl in
+                server.program.process.kernelCache.withCacheTTL(opened.inode) { ttl in
                     if let ttl { cachedUntil = world.now + ttl }
                 }
             }
@@ -279,14 +282,14 @@ final class RestartsScenario: StoryScenario, Scenario, @unchecked Sendable {
             let handle = try kernel.open(3, in: own, write: true)
             _ = try kernel.read(handle)
             try kernel.write(second, to: handle)
-            written.handle = server.keep(handle.file)
+            written.handle = server.hold(handle.file)
         }
         mount.didTakeOver = { kernel.remount($0.program, $1.handles.map(\.file)) }
         replaceProcess()
         perform(observer) { try $0.put(2, second, in: .root) }
         inMount { [self] server in
             server.program.sleep(.milliseconds(100))
-            let handle = SimKernel.Handle(file: try server.file(written.handle), decision: nil)
+            guard let handle = kernel.mounted[written.handle] else { throw FileError.io }
             expect(try kernel.read(handle) == first, "stale-pages", "lost bytes are cached")
             expect(try kernel.read(kernel.open(2, in: .root)) == second, "stale-pages", "closed")
         }
@@ -313,8 +316,8 @@ final class RestartsScenario: StoryScenario, Scenario, @unchecked Sendable {
         let other = open(4, [3], in: .root)
         let kernel = SimKernel(mount.server.program)
         inMount { server in
-            ReplyOrder(server.files, kernel)
-                .willSendEntry(try server.files.lookup(.root, Program.name(3)), named: nil)
+            kernel.mounted.order.willSendEntry(
+                try server.files.lookup(.root, Program.name(3)), named: nil)
             server.release(retained.handle)
             for number in [2, 3] { try server.files.unlink(.root, Program.name(number)) }
         }
@@ -333,7 +336,7 @@ final class RestartsScenario: StoryScenario, Scenario, @unchecked Sendable {
         wait(Limits.sessionRenewal * 3)
         inMount { [self] server in
             expect(exists(retained.inode, server), "orphans", "a file that the kernel uses is gone")
-            server.files.kernelCache.forget(retained.inode, count: 1)
+            server.program.process.kernelCache.forget(retained.inode, count: 1)
             for opened in [removed, other] { server.release(opened.handle) }
             server.program.sleep(Limits.sessionRenewal * 3)
             for opened in [removed, retained, other] {
@@ -416,7 +419,7 @@ final class RestartsScenario: StoryScenario, Scenario, @unchecked Sendable {
             guard try server.program.get(2, in: own) != Program.content(2) else { return }
             reached.insert("draft-lost")
             expect((try? files.link(opened.inode, own, name)) == nil, "silent-loss", "link")
-            let renamed: Void? = try? files.rename(own, draft, own, name, flags: [])
+            let renamed = try? files.rename(own, draft, own, name, flags: [])
             expect(renamed == nil, "silent-loss", "rename")
             expect((try? files.syncAll()) == nil, "silent-loss", "the mount reports nothing")
             _ = try files.link(opened.inode, own, name)
@@ -451,10 +454,9 @@ final class RestartsScenario: StoryScenario, Scenario, @unchecked Sendable {
                     results.allSatisfy { ($0 == nil) == (isReported != nil) },
                     isReported == nil ? "errors" : "silent-loss", "the syncs gave \(results)")
                 expect(sync(later).allSatisfy { $0 != nil }, "errors", "a loss is reported twice")
-                server.files.confirm(later)
+                server.files.confirm(later, of: nil)
                 guard isReported == true else { return }
-                for handle in [file, other] { server.files.confirmReports(of: handle) }
-                server.files.confirm(first)
+                for handle in [file, other] { server.files.confirm(first, of: handle) }
             }
         }
     }

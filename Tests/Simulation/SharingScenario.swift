@@ -12,6 +12,9 @@
 
 import Base
 import Client
+import ClientData
+import ClientKernel
+import ClientSessions
 import Master
 import Node
 import Platform
@@ -183,7 +186,7 @@ final class SharingScenario: StoryScenario, Scenario, @unchecked Sendable {
         perform(writer) { [self] in directories = [try $0.makeDirectory(0, in: .root)] }
         wait(.seconds(9))
         perform(writer) { [self] program in
-            program.files.kernelCache.withCacheTTL(directories[0]) { ttl in
+            program.process.kernelCache.withCacheTTL(directories[0]) { ttl in
                 expect(ttl == Limits.kernelTTL, "kernel-lease", "the TTL is \(ttl as Any)")
                 mark = world.now + Limits.kernelTTL
             }

@@ -1,31 +1,31 @@
-// The page cache of a FUSE kernel, with the calls that a mount makes for it. A file is cached as a
+// The page cache of a FUSE kernel, in front of the mount's own `KernelFiles`. A file is cached as a
 // whole or not at all.
 
 import Base
 import Client
+import ClientData
+import ClientKernel
+import ClientSessions
 
 final class SimKernel: KernelNotifier, @unchecked Sendable {
-    struct Handle {
-        let file: OpenFile
-        let decision: PageKeeper.Decision?
-    }
-
     private var program: PromisesProgram
     private var pages: [InodeID: [UInt8]] = [:]
     /// The files whose pages are locked by a read.
     private var reading: Set<InodeID> = []
     /// The number of reads that the cache could not serve.
     private(set) var misses = 0
+    /// Runs in place of the next prefill.
+    private var willFill: (() -> Void)?
+    private(set) lazy var mounted = KernelFiles(files, self)
     private var files: FileSystem { program.files }
-    private var keeper: PageKeeper { files.kernelCache.keeper }
-    private var order: ReplyOrder { ReplyOrder(files, self) }
 
     init(_ program: PromisesProgram) { self.program = program }
-    func mount() { program.process.start { [self] in order.run() } }
+    func mount() { program.process.start { [mounted] in mounted.order.run() } }
     /// A successor takes over, and the kernel keeps its pages.
     func remount(_ successor: PromisesProgram, _ inherited: [OpenFile]) {
         program = successor
-        inherited.forEach(order.inherit)
+        mounted = KernelFiles(files, self)
+        for file in inherited { mounted.inherit(file, isDirect: false) }
         mount()
     }
 
@@ -39,6 +39,10 @@ final class SimKernel: KernelNotifier, @unchecked Sendable {
         while reading.contains(inode) { program.pause(200) }
         pages[inode] = nil
     }
+    func drop(_ inode: InodeID, from offset: UInt64, count: UInt64) { dropPages(of: inode) }
+    func fill(_ inode: InodeID, at offset: UInt64, _ bytes: UnsafeRawBufferPointer) {
+        willFill.take()?()
+    }
     func isWaitingForPage(of inode: InodeID) -> Bool { reading.contains(inode) }
     // The model caches no attributes.
     func dropAttributes(of inode: InodeID) {}
@@ -49,41 +53,54 @@ final class SimKernel: KernelNotifier, @unchecked Sendable {
     /// `delay` passes between the mount's reply and the kernel's handling of it.
     func open(
         _ number: Int = 0, in directory: InodeID, write: Bool = false, delay: Interval = .zero
-    ) throws -> Handle {
+    ) throws -> KernelHandle {
         let found = try files.lookup(directory, PromisesProgram.name(number))
-        order.willSendEntry(found, named: nil)
+        mounted.order.willSendEntry(found, named: nil)
         let file = try files.open(found.inode, options: OpenOptions(read: true, write: write)).0
-        keeper.confirm(file)
-        order.willOpen(file, isEmptied: false)
-        let decision = keeper.decide(file)
-        if !decision.isWarm { files.prefetchIfSmall(file) }
-        if !write { files.readAhead(after: file, isCached: decision.isWarm) }
+        let handle = mounted.add(file, [], isEmptied: false, mapsDirectHandles: false, request: 0)
         if delay > .zero { program.sleep(delay) }
-        if !decision.keepsPages { dropPages(of: file.inode) }
-        return Handle(file: file, decision: decision)
+        if !handle.keepsPages { dropPages(of: file.inode) }
+        return handle
     }
 
-    func read(_ handle: Handle) throws -> [UInt8] {
+    func read(_ handle: KernelHandle) throws -> [UInt8] {
         let inode = handle.file.inode
         if let cached = pages[inode] { return cached }
         misses += 1
         reading.insert(inode)
         defer { reading.remove(inode) }
-        keeper.didUse(handle.file, handle.decision)
-        let content = try program.read(handle.file)
+        let content: [UInt8]
+        do {
+            content = try request(handle, at: 0, count: 1 << 19)
+        } catch FileError.interrupted {
+            // The kernel repeats a failed read once.
+            content = try request(handle, at: 0, count: 1 << 19)
+        }
         pages[inode] = content
+        return content
+    }
+    private func request(_ handle: KernelHandle, at offset: Int, count: Int) throws -> [UInt8] {
+        var (room, content) = ([UInt8](repeating: 0, count: count), [UInt8]())
+        try room.withUnsafeMutableBytes { room in
+            try mounted.read(handle, at: UInt64(offset), into: room, [], Cancellation()) {
+                content = Array($0)
+            }
+        }
         return content
     }
 
     /// Overwrites a part of the file, or appends to it.
-    func write(_ bytes: [UInt8], to handle: Handle, at offset: Int = 0) throws {
+    func write(_ bytes: [UInt8], to handle: KernelHandle, at offset: Int = 0) throws {
         if let old = pages[handle.file.inode] {
             pages[handle.file.inode] =
                 old.prefix(offset) + bytes + old.dropFirst(offset + bytes.count)
         }
-        keeper.didUse(handle.file, handle.decision)
-        files.kernelCache.markCached(handle.file)
-        try program.write(bytes, to: handle.file, at: offset)
+        var done = 0
+        while done < bytes.count {
+            done += try bytes[done...].withUnsafeBytes {
+                try mounted.write(handle, at: UInt64(offset + done), $0, [], Cancellation()) {}
+            }
+        }
     }
 
     func truncate(_ inode: InodeID, to size: Int) throws {
@@ -91,37 +108,26 @@ final class SimKernel: KernelNotifier, @unchecked Sendable {
         pages[inode] = nil
     }
 
-    func lock(_ handle: Handle) throws {
+    func lock(_ handle: KernelHandle) throws {
         let lock = FileLock(inode: handle.file.inode, flavour: .flock, owner: 1)
-        let isNews = try files.lock(lock, through: handle.file, waits: true, Cancellation())
-        if isNews, !keeper.keepsPages(afterLocking: handle.file) {
-            order.invalidateNow(handle.file)
-        }
+        try mounted.lock(lock, through: handle.file, waits: true, Cancellation())
     }
 
     /// Reads at random until the mount prefills the cache. `stall` runs before the pages arrive.
-    func prefill(_ handle: Handle, stall: () -> Void) throws -> Bool {
+    func prefill(_ handle: KernelHandle, stall: @escaping () -> Void) throws -> Bool {
         let content = try program.read(handle.file)
-        var (byte, isFilled) = ([UInt8(0)], false)
-        for _ in 0..<50 where !isFilled {
-            let offset = UInt64(program.random.below(content.count))
-            _ = try byte.withUnsafeMutableBytes {
-                try files.read(handle.file, at: offset, into: $0)
-            }
-            files.kernelCache.prefill(of: handle.file, around: offset, count: 1) { _, _ in
-                guard !exchange(&isFilled, with: true) else { return }
-                stall()
-                pages[handle.file.inode] = content
-            }
+        willFill = { [self] in
+            stall()
+            pages[handle.file.inode] = content
         }
-        return isFilled
+        for _ in 0..<50 where willFill != nil {
+            _ = try request(handle, at: program.random.below(content.count), count: 1)
+        }
+        return willFill.take() == nil
     }
 
-    func close(_ handle: Handle) throws {
-        defer {
-            order.didClose(handle.file)
-            files.release(handle.file)
-        }
+    func close(_ handle: KernelHandle) throws {
+        defer { mounted.release(handle.file.number) }
         try files.close(handle.file, by: 0)
     }
 }

@@ -3,6 +3,8 @@
 
 import Base
 import Client
+import ClientKernel
+import ClientSessions
 import Node
 import Platform
 import Transport
@@ -18,6 +20,7 @@ final class SimProcess: SimClient, @unchecked Sendable {
     private var plans = 0
     private(set) var threads: SimThreads!
     private(set) var files: FileSystem!
+    private(set) var kernelCache: KernelCache!
     private var requests: [UInt64: Request] = [:]
     private var lastRequest: UInt64 = 0
     private(set) var isDead = false
@@ -60,6 +63,7 @@ final class SimProcess: SimClient, @unchecked Sendable {
             files = FileSystem(
                 masters: targets, options: options,
                 connector: SimConnector(process: self, isRestricted: keyID != nil))
+            kernelCache = KernelCache(files)
         }
     }
 
@@ -81,7 +85,7 @@ final class SimProcess: SimClient, @unchecked Sendable {
     func end() {
         die()
         threads.abandon()
-        files = nil
+        (files, kernelCache) = (nil, nil)
     }
 
     // MARK: Time

@@ -2,6 +2,7 @@
 
 import Base
 import Client
+import ClientSessions
 import Platform
 
 /// A program; what its threads do is a subclass's.

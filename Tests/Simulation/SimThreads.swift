@@ -8,7 +8,6 @@
 //   running   its body ends                        over
 
 import Base
-import Client
 import Glibc
 import Platform
 

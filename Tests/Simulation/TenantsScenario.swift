@@ -10,6 +10,8 @@
 
 import Base
 import Client
+import ClientAdmin
+import LayerWorker
 import MartletKit
 import VolumeTools
 import Wire

@@ -8,6 +8,7 @@
 
 import Base
 import Client
+import ClientSessions
 import MartletKit
 import VolumeTools
 import Wire

@@ -3,6 +3,7 @@
 
 import Base
 import Client
+import ClientData
 
 final class VolumeWriter: @unchecked Sendable {
     /// The content of each file by number. The shared file has only this writer's stripes.

@@ -16,6 +16,8 @@
 
 import Base
 import Client
+import ClientAdmin
+import LayerWorker
 import MartletKit
 import VolumeTools
 import Wire
@@ -233,7 +235,8 @@ final class VolumesScenario: StoryScenario, Scenario, @unchecked Sendable {
         defer { admin.files.release(copy) }
         var done: UInt64 = 0
         while done < content.count {
-            done += try admin.files.copy(file, from: done, to: copy, at: done, count: 1 << 20)
+            done += try admin.files.editor.copy(
+                file, from: done, to: copy, at: done, count: 1 << 20)
         }
         try admin.files.close(copy, by: 0)
         expect(try admin.get(6, in: .root) == content, "live", "a copy of the clone differs")

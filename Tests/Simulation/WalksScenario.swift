@@ -11,6 +11,8 @@
 
 import Base
 import Client
+import ClientAdmin
+import ClientData
 import Wire
 
 final class WalksScenario: StoryScenario, Scenario, @unchecked Sendable {

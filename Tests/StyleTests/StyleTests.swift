@@ -5,7 +5,7 @@ import Testing
 /// Modules that do no I/O, and so need nothing of the system.
 private let pureModules: Set<String> = [
     "Base", "Consensus", "FileTree", "MasterState", "Placement", "Replication", "Blocks", "Store",
-    "Caching", "Wire", "Master", "Supervisor", "ChunkServer", "S3Protocol",
+    "Wire", "Master", "Supervisor", "ChunkServer", "S3Protocol",
 ]
 /// The only files of these modules that connect a core to the system.
 private let shellFiles: Set<String> = [
@@ -14,13 +14,14 @@ private let shellFiles: Set<String> = [
 ]
 /// Who may speak to the system directly.
 private let systemModules: Set<String> = [
-    "Platform", "Storage", "Transport", "Node", "Client", "Mount", "MartletKit", "MartletAdmin",
+    "Platform", "Storage", "Transport", "Node", "Mount", "MartletKit", "MartletAdmin",
     "VolumeTools", "martlet", "CSIDriver", "martlet-csi", "S3Gateway",
 ]
 
 private func isPure(_ file: TextFile) -> Bool {
     let parts = file.path.split(separator: "/").map(String.init)
-    return pureModules.contains(parts[1]) && !shellFiles.contains(file.path)
+    let isListed = pureModules.contains(parts[1]) || file.path.hasPrefix("Sources/Client/Pure/")
+    return isListed && !shellFiles.contains(file.path)
 }
 
 private func imports(_ file: TextFile) -> [String] {

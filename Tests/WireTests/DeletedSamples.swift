@@ -35,7 +35,7 @@ extension Samples {
             .volume(.deletedFiles(.probe(name(), names: [bytes()]), scope)),
             .volume(.spaceWait), .volume(.shortfalls(from: number())),
             .volume(.listings([name(), name()], after: number(), isWalk: flag())),
-        ]
+        ].map { MetadataQuery.read($0) }
     }
 
     mutating func deletedReplies() -> [MetadataReply] {

@@ -20,7 +20,13 @@ import Wire
         }
         func caseName(_ value: Any) -> String { "\(value)".prefix { $0.isLetter } + "" }
         for query in samples.queries() {
-            expect(caseName(query), MetadataRequest(session: .none, query: query))
+            let name =
+                switch query {
+                case .read(let read): caseName(read)
+                case .session(let call): caseName(call)
+                case .admin(let query): caseName(query)
+                }
+            expect(name, MetadataRequest(session: .none, query: query))
         }
         for change in samples.metadataChanges() {
             let number = RequestNumber(rawValue: 1)

@@ -48,7 +48,7 @@ extension Samples {
         let read = ReadRequest(
             context: context(), chunk: chunk(), block: 7, count: 1, backupFrom: nil)
         let fills: [OverlayWrite.Fill] = [
-            .omitted, .content(extent()), .layer(read, length: number()),
+            .omitted, .content(extent()), .layer(length: number(), read),
         ]
         return OverlayWrite(write, fill: fills[random.below(fills.count)])
     }
@@ -109,7 +109,7 @@ extension Samples {
                     ArchiveListing(
                         disk: name(), laterDisks: number(), lastSet: name(),
                         chunks: [LayoutChunk(chunk: chunk(), set: name())]))),
-            Sample(MetadataRequest(session: .none, query: .cell(.archive))),
+            Sample(MetadataRequest(session: .none, query: .admin(.cell(.archive)))),
             Sample(
                 MetadataReply.cell(
                     .archive(
@@ -118,8 +118,10 @@ extension Samples {
                             lagSeconds: number(),
                             restoredFrom: HistoryPosition(restores: 1, slot: name()))))),
             Sample(listed(KeyListUpdate.self)), Sample(listed(KeyListRequest.self)),
-            Sample(MetadataRequest(session: .none, query: .cell(.keys(listed(KeySelection.self))))),
-            Sample(MetadataRequest(session: .none, query: .cell(.keyUse(after: 7)))),
+            Sample(
+                MetadataRequest(
+                    session: .none, query: .admin(.cell(.keys(listed(KeySelection.self)))))),
+            Sample(MetadataRequest(session: .none, query: .admin(.cell(.keyUse(after: 7))))),
             Sample(MetadataReply.cell(.keys([listed(ClientKey.self)]))),
             Sample(MetadataReply.cell(.keyUse([listed(KeyUse.self)]))),
             Sample(listed(HostReport.self)),
@@ -147,7 +149,7 @@ extension Samples {
 
     @Test("The test vectors of docs/FORMATS.md hold")
     func vectors() {
-        let request = MetadataRequest(session: .none, query: .attributes(.root))
+        let request = MetadataRequest(session: .none, query: .read(.attributes(.root)))
         let numbers = [UInt8](repeating: 0, count: 24)
         #expect(request.frame().head == numbers + [2, 1, 0, 0, 0, 0, 0, 0, 0])
         #expect(MetadataReply.outcome(.failed(.notFound)).frame().head == [1, 1, 2, 0])

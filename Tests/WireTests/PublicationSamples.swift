@@ -35,7 +35,7 @@ extension Samples {
         ]
     }
 
-    mutating func describeQuery() -> MetadataQuery {
+    mutating func describeQuery() -> SessionCall {
         .describe(
             DescribeRequest(
                 directory: name(), names: list { $0.bytes() }, attribute: bytes(),

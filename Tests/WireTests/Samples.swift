@@ -247,35 +247,28 @@ struct Samples {
 // Metadata messages: every case of every kind.
 extension Samples {
     mutating func queries() -> [MetadataQuery] {
-        deletedQueries() + [
+        let reads: [Read] = [
             .lookup(parent: name(), name: bytes()), .attributes(name()), .readLink(name()),
             .readDirectory(name(), after: number(), limit: number(), withAttributes: flag()),
             .extendedAttribute(name(), name: bytes()), .extendedAttributes(name()),
-            .layout(name(), first: number(), count: number()), .open(name()), .close(name()),
-            .opened(list { $0.name() }, isAll: flag()),
+            .layout(name(), first: number(), count: number()),
             .look(
                 list {
                     FileEnd(
                         inode: $0.name(), end: $0.number() >> 1, truncation: $0.number(),
                         modified: $0.time(), isSparse: $0.flag())
                 }),
-            .sets(list { $0.name() }), .statistics, .status, .masters,
-            .order(.add(name(), address(), replacing: flag() ? name() : nil)),
-            .order(.remove(name())), .order(.transfer(flag() ? name() : nil)),
-            .checkpoint(since: name()), .part(mark(), name(), offset: number()),
-            .obstacle(to: lock()),
+            .sets(list { $0.name() }), .statistics, .masters, .obstacle(to: lock()),
+            .content(name(), after: number()), .keys, .format,
+            .checksums(name(), after: number()), .entries(name(), from: bytes()),
+        ]
+        let calls: [SessionCall] = [
+            .open(name()), .close(name()), .opened(list { $0.name() }, isAll: flag()),
             .wanted(Backlog(unsent: number(), lost: number()), leader: number()),
             .share(name(), number: number(), leader: number()),
-            .unshare(list { $0.name() }, through: number()), .clients(after: name()),
-            .content(name(), after: number()), .facts, .events(after: number()),
-            .keys, .permits(list { $0.chunk() }),
-            .cell(.diagnostics), .cell(.clients(after: name())), .cell(.expiredKeys),
-            .cell(.grayFaults), .cell(.space), .cell(.hosts), .cell(.master),
-            .cell(.restoreLosses(after: number())), .cell(.summary), .cell(.faults(after: name())),
-            .cell(.sets(.named(list { $0.name() }), after: name())),
-            .cell(.sets(.disk(name()), after: name())), .cell(.sets(.irregular, after: name())),
-            .cell(.status(after: flag() ? name() : nil)), .report(listed(ClientReport.self)),
-            .openForWriting(name()), .writing(list { $0.name() }), .flushed(list { $0.name() }),
+            .unshare(list { $0.name() }, through: number()), .permits(list { $0.chunk() }),
+            .report(listed(ClientReport.self)), .openForWriting(name()),
+            .writing(list { $0.name() }), .flushed(list { $0.name() }),
             .lease(
                 LeaseRequest(
                     directory: name(), name: bytes(), number: number(), leader: number(),
@@ -283,11 +276,24 @@ extension Samples {
             .downgrade(
                 list { KernelLease(directory: $0.name(), remaining: .seconds(1)) }, leader: number()
             ),
-            .withdraw(name()), .format, .checksums(name(), after: number()),
-            .entries(name(), from: bytes()), .abandoned(since: number()),
+            .withdraw(name()), .abandoned(since: number()),
             .awaitLock(lock(), atMost: Interval(nanoseconds: Int64(random.below(9)))),
             describeQuery(),
         ]
+        let orders: [AdminQuery] = [
+            .status, .order(.add(name(), address(), replacing: flag() ? name() : nil)),
+            .order(.remove(name())), .order(.transfer(flag() ? name() : nil)),
+            .checkpoint(since: name()), .part(mark(), name(), offset: number()),
+            .clients(after: name()), .facts, .events(after: number()), .cell(.diagnostics),
+            .cell(.clients(after: name())), .cell(.expiredKeys), .cell(.grayFaults),
+            .cell(.space), .cell(.hosts), .cell(.master), .cell(.restoreLosses(after: number())),
+            .cell(.summary), .cell(.faults(after: name())),
+            .cell(.sets(.named(list { $0.name() }), after: name())),
+            .cell(.sets(.disk(name()), after: name())), .cell(.sets(.irregular, after: name())),
+            .cell(.status(after: flag() ? name() : nil)),
+        ]
+        return deletedQueries() + reads.map(MetadataQuery.read) + calls.map(MetadataQuery.session)
+            + orders.map(MetadataQuery.admin)
     }
     mutating func lock() -> FileLock {
         FileLock(

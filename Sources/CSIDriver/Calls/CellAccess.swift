@@ -2,7 +2,6 @@
 // refused the key, so the driver starts without a cell and picks up a replaced key.
 
 package import Base
-import Client
 import MartletKit
 import Platform
 import VolumeTools

@@ -1,7 +1,6 @@
 // Restores and clones, which continue in the background when they outlast a call.
 
 import Base
-import Client
 import Logging
 import MartletKit
 import Platform

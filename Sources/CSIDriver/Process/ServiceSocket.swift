@@ -1,7 +1,7 @@
 // A listening Unix socket that replaces the socket of a predecessor atomically.
 
 import Base
-package import Glibc
+import Glibc
 import MartletKit
 import Platform
 

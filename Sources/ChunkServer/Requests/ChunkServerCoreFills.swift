@@ -34,7 +34,7 @@ extension OverlayWrite {
         switch fill {
         case .omitted: return true
         case .content(let old): return old.chunk == chunk && old.block == block && old.start == 0
-        case .layer(let read, _):
+        case .layer(_, let read):
             return read.block == block && read.count == 1 && read.context.cuts.isEmpty
         }
     }
@@ -117,7 +117,7 @@ extension ChunkServerCore {
                 return send(asker, WriteReply(.invalid))
             }
             enqueue(write, after: fill, asker)
-        case .layer(let read, let length):
+        case .layer(let length, let read):
             guard store.newest(target.chunk, Int(target.block)) == .none,
                 clients.refusal(asker, read.context, [read.chunk], .read, fences, now: now) == nil,
                 let source = sets.index(of: read.context.set), clients.hasRoomForCopy, admit(asker)

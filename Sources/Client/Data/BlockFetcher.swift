@@ -2,33 +2,30 @@
 // consumes them. A fetch goes to one replica; `ReplicaReader` handles its failure.
 
 import Base
-import Caching
+import ClientMetadata
+import ClientPure
+package import ClientSessions
 import Logging
 import Platform
 import Transport
 import Wire
 
 /// Starts fetches and stores their replies.
-final class BlockFetcher: Sendable {
+package final class BlockFetcher: Sendable {
     private let metadata: MetadataClient
     private let files: FileMetadata
-    private let replicas: ReplicaReader
+    private let source: BlockSource
     private let routes: SetRoutes
-    private let pool: ConnectionPool
     private let cache: Monitor<BlockCache>
     private let selector: ReplicaSelector
 
     init(
-        metadata: MetadataClient, files: FileMetadata, replicas: ReplicaReader, routes: SetRoutes,
+        metadata: MetadataClient, files: FileMetadata, source: BlockSource, routes: SetRoutes,
         pool: ConnectionPool, cache: Monitor<BlockCache>
     ) {
-        self.metadata = metadata
-        self.files = files
-        self.replicas = replicas
-        self.routes = routes
-        self.pool = pool
-        self.cache = cache
-        selector = ReplicaSelector(replicas: replicas, routes: routes, pool: pool)
+        (self.metadata, self.files, self.source) = (metadata, files, source)
+        (self.routes, self.cache) = (routes, cache)
+        selector = ReplicaSelector(source: source, routes: routes, pool: pool)
     }
 
     /// Like `fetch`, but first locates the chunks of the blocks, so that read-ahead continues
@@ -57,27 +54,27 @@ final class BlockFetcher: Sendable {
     }
 
     /// Starts to fetch the beginnings of files. The requests for one server leave in one write.
-    func fetchTogether(_ nodes: [OpenInode], upTo end: UInt64, in session: ClientSession) {
+    package func fetchTogether(_ nodes: [OpenInode], upTo end: UInt64, in session: ClientSession) {
         let planned = nodes.flatMap { node in
             let spans = FileBlock.spans(
                 at: 0, count: Int(node.state.withLock { min($0.size, end) }))
             return plan(spans.map(\.block), of: node, .read).map { (node, $0.0, $0.1) }
         }
-        prepareRoutes(to: planned.map { $0.1.place }, session)
+        prepareRoutes(to: planned.map { ($0.1.place, $0.2) }, session)
         let servers = planned.map { node, fetch, _ in
-            routes.view(of: fetch.place.set).flatMap { selector.source(for: $0, of: node) }?.0
+            routes.view(of: fetch.place.set).flatMap { selector.replica(of: $0, for: node) }?.0
                 .server
         }
-        for (index, (node, fetch, context)) in planned.enumerated() {
+        for (index, (node, fetch, read)) in planned.enumerated() {
             let isLast = !servers[(index + 1)...].contains(servers[index])
-            chooseReplica(for: fetch, context, of: node)
-            start(fetch, context, of: node, isUrgent: isLast)
+            selector.choose(for: fetch, of: node)
+            start(fetch, read, of: node, isUrgent: isLast)
         }
     }
 
     /// Requests the locations and permits that did not fit into the replies with the layouts.
-    private func prepareRoutes(to places: [BlockPlace], _ session: ClientSession) {
-        let missing = places.filter { route(to: $0, session) == nil }
+    private func prepareRoutes(to places: [(BlockPlace, BlockRead)], _ session: ClientSession) {
+        let missing = places.filter { source.request(for: $0.1, in: session) == nil }.map(\.0)
         guard !missing.isEmpty else { return }
         let deadline = Deadline(MasterSession.briefTimeout)
         let sets = Set(missing.map(\.set)).filter { routes.view(of: $0) == nil }
@@ -94,11 +91,11 @@ final class BlockFetcher: Sendable {
 
     /// Adds fetches for the missing blocks to the file. The caller must start them.
     private func plan(_ blocks: [FileBlock], of node: OpenInode, _ origin: Fetch.Origin)
-        -> [(Fetch, ChunkContextParts)]
+        -> [(Fetch, BlockRead)]
     {
-        node.state.withLock { state -> [(Fetch, ChunkContextParts)] in
+        node.state.withLock { state -> [(Fetch, BlockRead)] in
             let wanted = blocks.filter { isMissing($0, state, node.inode) }
-            var started: [(Fetch, ChunkContextParts)] = []
+            var started: [(Fetch, BlockRead)] = []
             var rest = wanted[...]
             while let first = rest.first, case .at(let place) = state.map.source(of: first) {
                 var count = 1
@@ -111,7 +108,7 @@ final class BlockFetcher: Sendable {
                 }
                 rest = rest.dropFirst(count)
                 let fetch = state.reads.add(place, first, count, origin)
-                started.append((fetch, state.context(of: first, at: place)))
+                started.append((fetch, state.read(of: first, count: count, at: place)))
             }
             state.reads.trim()
             return started
@@ -123,30 +120,25 @@ final class BlockFetcher: Sendable {
     func fetchPages(_ span: BlockSpan, of node: OpenInode) -> Fetch? {
         let range = span.range
         let pages = range.lowerBound / Limits.page..<(range.upperBound - 1) / Limits.page + 1
-        let started = node.state.withLock { state -> (Fetch, ChunkContextParts)? in
+        let started = node.state.withLock { state -> (Fetch, BlockRead)? in
             guard isMissing(span.block, state, node.inode),
                 case .at(let place) = state.map.source(of: span.block)
             else { return nil }
             let fetch = state.reads.add(place, span.block, 1, .pages(pages))
-            return (fetch, state.context(of: span.block, at: place))
+            return (fetch, state.read(of: span.block, count: 1, at: place))
         }
         if let started { start([started], of: node) }
         return started?.0
     }
 
-    private func start(_ started: [(Fetch, ChunkContextParts)], of node: OpenInode) {
+    private func start(_ started: [(Fetch, BlockRead)], of node: OpenInode) {
         var previous: BlockPlace?
-        for (fetch, context) in started {
+        for (fetch, read) in started {
             if exchange(&previous, with: fetch.place) != fetch.place {
-                chooseReplica(for: fetch, context, of: node)
+                selector.choose(for: fetch, of: node)
             }
-            start(fetch, context, of: node)
+            start(fetch, read, of: node)
         }
-    }
-
-    private func chooseReplica(for fetch: Fetch, _ context: ChunkContextParts, of node: OpenInode) {
-        guard let (view, permits) = route(to: fetch.place, node.session) else { return }
-        selector.choose(for: fetch, of: node, view, context, permits)
     }
 
     /// Repeats the failed fetches of a file in requests of full size, except for a block that the
@@ -170,70 +162,41 @@ final class BlockFetcher: Sendable {
             && !cache.withLock { $0.has(inode, block, tag: state.validity.tag) }
     }
 
-    /// The cached replicas of a chunk and the permit to read it. Nil if either is missing.
-    private func route(to place: BlockPlace, _ session: ClientSession) -> (SetView, [Permit])? {
-        guard let view = routes.view(of: place.set),
-            let permits = metadata.masters.cachedPermits(
-                .read, on: CollectionOfOne(place.chunk), session)
-        else { return nil }
-        return (view, permits)
-    }
-
-    private func start(
-        _ fetch: Fetch, _ parts: ChunkContextParts, of node: OpenInode, isUrgent: Bool = true
-    ) {
-        let session = node.session
-        guard let (view, permits) = route(to: fetch.place, session),
-            let (location, number) = selector.source(for: view, of: node)
+    private func start(_ fetch: Fetch, _ read: BlockRead, of node: OpenInode, isUrgent: Bool = true)
+    {
+        guard var request = source.request(for: read, in: node.session),
+            let view = routes.view(of: read.set),
+            let (location, number) = selector.replica(of: view, for: node)
         else { return fail(fetch.id, of: node) }
         node.state.withLock { $0.reads.sent(fetch.id, to: location.disk) }
-        var request = replicas.request(
-            fetch.place, fetch.first, fetch.count, view, parts, session, permits)
         if let number { request.backupFrom = number }
-        let partial = fetch.pages.map { PageRequest(read: request, pages: $0).frame() }
-        let whole = ConnectionPool.Fallback(version: Feature.pageReads.version) { [request] in
-            request.frame()
-        }
-        let replies = Monitor<[Frame]>([])
-        pool.start(
-            partial ?? whole.frame(), to: location, for: .reading, ReplicaReader.fetchTimeouts,
-            fallback: partial == nil ? nil : whole, isUrgent: isUrgent
-        ) {
+        source.start(request, pages: fetch.pages, at: location, isUrgent: isUrgent) {
             switch $0 {
             case .failure(.overloaded): self.fail(fetch.id, of: node)
-            case .failure(let error):
-                if error == .timedOut { self.routes.suspect(location.disk, true) }
-                self.wake(node.state.withLock { $0.reads.abandonDisk(of: fetch.id) })
-            case .success(let frame):
-                let frames = replies.withLock { frames in
-                    frames.append(frame)
-                    return frames
-                }
-                if ReadReply.isLast(frame) { self.receive(frames, fetch, of: node) }
+            case .failure: self.wake(node.state.withLock { $0.reads.abandonDisk(of: fetch.id) })
+            case .success(let replies): self.receive(replies, fetch, of: node)
             }
         }
     }
 
     /// Handles the complete reply to a fetch. Requests the remaining blocks of a short reply.
-    private func receive(_ frames: [Frame], _ fetch: Fetch, of node: OpenInode) {
-        let replies = frames.compactMap { try? ReadReply($0) }
-        guard replies.count == frames.count, let last = replies.last, last.status == .done,
-            last.blocks > 0 || fetch.pages != nil
+    private func receive(_ replies: [ReadReply], _ fetch: Fetch, of node: OpenInode) {
+        guard let last = replies.last, last.status == .done, last.blocks > 0 || fetch.pages != nil
         else { return fail(fetch.id, of: node) }
         let pieces = replies.flatMap(\.pieces)
         let bytes = pieces.reduce(0) { $0 + $1.extent.payload.count }
         let latency = BootClock.now() - fetch.started
-        let rest = node.state.withLock { state -> (Fetch, ChunkContextParts)? in
+        let rest = node.state.withLock { state -> (Fetch, BlockRead)? in
             guard let asked = state.reads[fetch.id]?.count else { return nil }
             let answered = min(Int(last.blocks), asked)
             state.validity.noteReply(pieces, of: max(answered, 1))
             state.reads.replicas.observe(fetch.place.set, number: last.number, latency: latency)
             let rest = state.reads.complete(fetch.id, pieces, blocks: answered, bytes: bytes)
             state.reads.trim()
-            return rest.map { ($0, state.context(of: $0.first, at: $0.place)) }
+            return rest.map { ($0, state.read(of: $0.first, count: $0.count, at: $0.place)) }
         }
         wake([fetch])
-        if let (fetch, context) = rest { start(fetch, context, of: node) }
+        if let (fetch, read) = rest { start(fetch, read, of: node) }
     }
 
     private func fail(_ id: UInt64, of node: OpenInode) {

@@ -7,7 +7,8 @@
 
 import Base
 import Blocks
-import Caching
+import ClientPure
+import ClientSessions
 import Platform
 import Wire
 
@@ -57,18 +58,13 @@ final class BlockFiller: Sendable {
             FileBlock(chunk: top.chunk.index, block: block)
         }
     }
-    private let masters: MasterSession
     private let files: FileMetadata
     private let layers: Layers
-    private let replicas: ReplicaReader
+    private let source: BlockSource
     private let routes: SetRoutes
 
-    init(
-        masters: MasterSession, files: FileMetadata, layers: Layers, replicas: ReplicaReader,
-        routes: SetRoutes
-    ) {
-        (self.masters, self.files, self.layers) = (masters, files, layers)
-        (self.replicas, self.routes) = (replicas, routes)
+    init(files: FileMetadata, layers: Layers, source: BlockSource, routes: SetRoutes) {
+        (self.files, self.layers, self.source, self.routes) = (files, layers, source, routes)
     }
 
     /// Makes one attempt for those of the dirty blocks that lie in the chunk `top` and need a fill.
@@ -96,16 +92,13 @@ final class BlockFiller: Sendable {
         var result = Attachments(truncation: plan.top.bounds.truncation)
         let local = localSets(of: plan, node, deadline)
         for (layer, number) in exchange(&plan.blocks, with: []) {
-            guard let view = local[layer.set],
-                let permits = masters.cachedPermits(.read, on: [layer.chunk], session)
-            else {
-                plan.blocks.append((layer, number))
-                continue
-            }
             let (block, place) = (plan.inFile(number), BlockPlace(frozen: layer))
-            let parts = node.state.withLock { $0.context(of: block, at: place) }
-            let read = replicas.request(place, block, 1, view, parts, session, permits)
-            result.fills[block] = .layer(read, length: layer.bounds.length)
+            let read = node.state.withLock { $0.read(of: block, count: 1, at: place) }
+            if local.contains(layer.set), let request = source.request(for: read, in: session) {
+                result.fills[block] = .layer(length: layer.bounds.length, request)
+            } else {
+                plan.blocks.append((layer, number))
+            }
         }
         for extent in try readForDirtyBlocks(plan, of: node, deadline) {
             result.fills[plan.inFile(extent.block)] = .content(extent)
@@ -150,7 +143,7 @@ final class BlockFiller: Sendable {
     /// The sets of a plan's layers that the top layer's primary can read from its own disk. As a
     /// backup, it needs a record number (C13).
     private func localSets(of plan: Plan, _ node: OpenInode, _ deadline: Deadline)
-        -> [SetID: SetView]
+        -> Set<SetID>
     {
         let disk = routes.view(of: plan.top.set)?.configuration.primary
         let heardAt = node.state.withLock { $0.validity.heardAt }
@@ -166,10 +159,11 @@ final class BlockFiller: Sendable {
             routes.refresh(unnumbered, within: MasterSession.briefTimeout, deadline)
         }
         // A backup learns late of commits, so it often refuses after this client's own writes.
-        return views.filter { set, view in
+        let readable = views.filter { set, view in
             view.configuration.primary == disk
                 || number(of: set).map { $0 == routes.view(of: set)?.number } == true
         }
+        return Set(readable.keys)
     }
 
     /// Like `read`. The dirty bytes of a damaged block are lost.

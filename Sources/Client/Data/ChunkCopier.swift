@@ -1,38 +1,25 @@
 // Server-side copies of whole blocks, which do not pass through the client.
 
-import Base
-import Caching
+package import Base
+import ClientMetadata
+import ClientPure
+package import ClientSessions
 import Platform
-import Transport
 import Wire
 
 /// Sends copy requests to the primary of the target chunk.
-final class ChunkCopier: Sendable {
-    private let metadata: MetadataClient
-    private let files: FileMetadata
-    private let replicas: ReplicaReader
-    private let flusher: Flusher
-    private let routes: SetRoutes
-    private let pool: ConnectionPool
-    private let cache: Monitor<BlockCache>
-    private var masters: MasterSession { metadata.masters }
-
-    init(
-        metadata: MetadataClient, files: FileMetadata, replicas: ReplicaReader, flusher: Flusher,
-        routes: SetRoutes, pool: ConnectionPool, cache: Monitor<BlockCache>
-    ) {
-        self.metadata = metadata
-        self.files = files
-        self.replicas = replicas
-        self.flusher = flusher
-        self.routes = routes
-        self.pool = pool
-        self.cache = cache
-    }
+package struct ChunkCopier: Sendable {
+    let metadata: MetadataClient
+    let files: FileMetadata
+    let replicas: ReplicaReader
+    let flusher: Flusher
+    let routes: SetRoutes
+    let pool: ConnectionPool
+    let cache: Monitor<BlockCache>
 
     /// Asks the target's primary to copy whole blocks. Returns the number of bytes, or 0 if a
     /// server-side copy is not possible. The caller has called `beginWrite` on the target.
-    func copyOnServer(
+    package func copyOnServer(
         _ source: OpenInode, _ offset: UInt64, to target: OpenInode, _ start: UInt64,
         count: UInt64, _ deadline: Deadline
     ) throws(FileError) -> UInt64 {
@@ -57,18 +44,19 @@ final class ChunkCopier: Sendable {
         guard let view = routes.view(of: new.set), let primary = SetRoutes.primary(of: view),
             let sourceView = routes.view(of: place.set),
             sourceView.configuration.members.contains(primary.disk),
-            let reading = try metadata.permits(.read, on: [place.chunk], source.session, deadline),
+            try metadata.permits(.read, on: [place.chunk], source.session, deadline) != nil,
             let writing = try metadata.permits(.write, on: [new.chunk], target.session, deadline)
         else { return 0 }
-        let parts = target.state.withLock { $0.context(of: to) }
-        let known = source.state.withLock { $0.context(of: from) }
-        var old = replicas.request(place, from, blocks, sourceView, known, source.session, reading)
+        let parts = target.state.withLock {
+            (truncation: $0.map.truncation, cuts: $0.map.cuts(of: to.chunk))
+        }
+        let read = source.state.withLock { $0.read(of: from, count: blocks, at: place) }
+        guard var old = replicas.source.request(for: read, in: source.session) else { return 0 }
         old.backupFrom = nil
         if let first = SetRoutes.primary(of: sourceView), first.disk != primary.disk {
             // A backup of the source must be as current as the source's primary is now.
-            let answer = try replicas.ask(
-                first, sourceView, place, from, count: 0, source, deadline
-            ) {
+            let answer = try replicas.ask(from, count: 0, at: place, source, from: first, deadline)
+            {
                 $0.last?.number
             }
             guard case .content(let number) = answer else { return 0 }
@@ -81,8 +69,8 @@ final class ChunkCopier: Sendable {
                 fenceVersion: target.session.fenceVersion),
             chunk: new.chunk, block: to.blockInChunk,
             fileEnd: max(target.state.withLock { $0.size }, start + UInt64(blocks) * block),
-            modified: masters.writeTime(), source: old)
-        let call = ReplicaCall(frame: request.frame(), location: primary)
+            modified: metadata.masters.writeTime(), source: old)
+        let call = ReplicaCall(request.frame(), to: primary)
         guard parts.cuts.isEmpty, let reply = try pool.write([call], until: deadline)[0],
             reply.status == .done
         else { return 0 }

@@ -18,14 +18,14 @@
 //     masters confirm that the chunk is still allocated. A block that is missing from a layer
 //     makes the read query the chain again (V5).
 
-import Base
+package import Base
 import Blocks
-import Caching
+package import ClientPure
+package import ClientSessions
 import Platform
-import Wire
 
 /// Reads files through the block cache, with read-ahead.
-final class ChunkReader: Sendable {
+package final class ChunkReader: Sendable {
     /// Whole blocks of larger files are not cached, because the kernel has their pages.
     private static let smallFile: UInt64 = 1 << 20
     /// The limit on restarts of a read while other clients keep writing to the file.
@@ -41,7 +41,7 @@ final class ChunkReader: Sendable {
     }
 
     /// What a read fetches and caches.
-    enum Mode {
+    package enum Mode {
         /// Whole blocks. A block is cached if the read uses only a part of it.
         case blocks
         /// Whole blocks, all of which are cached.
@@ -77,7 +77,7 @@ final class ChunkReader: Sendable {
 
     /// Reads up to `buffer.count` bytes; less only at the end of the file. `isDirect` means that
     /// the caller does its own caching, and `isKept` that the kernel keeps the pages across opens.
-    func read(
+    package func read(
         _ file: OpenFile, at offset: UInt64, into buffer: UnsafeMutableRawBufferPointer,
         isDirect: Bool, isKept: Bool = false, _ deadline: Deadline
     ) throws(FileError) -> Int {
@@ -160,10 +160,12 @@ final class ChunkReader: Sendable {
     }
 
     /// Starts fetches for the blocks that are not cached, buffered or in flight.
-    func fetch(_ blocks: [FileBlock], of node: OpenInode) { fetcher.fetch(blocks, of: node, .read) }
+    package func fetch(_ blocks: [FileBlock], of node: OpenInode) {
+        fetcher.fetch(blocks, of: node, .read)
+    }
 
     /// Reads spans that were passed to `fetch`, each to its offset in `buffer`.
-    func read(
+    package func read(
         _ spans: [BlockSpan], of node: OpenInode, into buffer: UnsafeMutableRawBufferPointer,
         _ mode: Mode, _ deadline: Deadline
     ) throws(FileError) {

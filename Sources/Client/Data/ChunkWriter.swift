@@ -2,14 +2,15 @@
 //
 // Invariant: compression and checksums run on the thread that writes or flushes, without a lock.
 
-import Base
+package import Base
 import Blocks
-import Caching
+import ClientPure
+package import ClientSessions
 import Platform
 import Wire
 
 /// Turns writes into extents. The `Flusher` makes them durable.
-final class ChunkWriter: Sendable {
+package final class ChunkWriter: Sendable {
     private let files: FileMetadata
     private let filler: BlockFiller
     private let queues: WriteQueues
@@ -32,7 +33,7 @@ final class ChunkWriter: Sendable {
     /// Buffers bytes. The caller has called `beginWrite`. Without `defersFills`, a block that needs
     /// a fill is sent at once. Returns the number of bytes accepted; an error is thrown only if
     /// there are none.
-    func write(
+    package func write(
         _ bytes: UnsafeRawBufferPointer, to node: OpenInode, at offset: UInt64, _ now: Timestamp,
         defersFills: Bool, _ deadline: Deadline
     ) throws(FileError) -> Int {

@@ -1,6 +1,6 @@
 // The memory for file data, which several clients of one cell can share.
 
-import Caching
+import ClientPure
 import Platform
 import Synchronization
 

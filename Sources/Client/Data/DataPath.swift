@@ -1,65 +1,62 @@
 // Constructs the components of the data layer. Each one refers only to those built before it.
 
 import Base
-import Caching
-import Platform
-import Wire
+package import ClientMetadata
+package import ClientPure
+package import ClientSessions
+package import Platform
 
-final class DataPath: Sendable {
+package final class DataPath: Sendable {
     /// Distinguishes the clients that share a `ClientMemory`.
     let number: UInt64
-    let names: NameHints
-    let recovery: RecoveryLog?
-    let flushList = FlushList()
-    let invalidations = InvalidationQueue()
-    let locks: HeldLocks
-    let cache: Monitor<BlockCache>
-    let routes: SetRoutes
-    let pool: ConnectionPool
-    let losses: LossLog
-    let budget: WriteBudget
-    let queues: WriteQueues
-    let layers: Layers
-    let gate: WriteGate
-    let files: FileMetadata
-    let replicas: ReplicaReader
-    let fetcher: BlockFetcher
-    let readAhead: ReadAheadMemory
-    let reader: ChunkReader
-    let writer: ChunkWriter
-    let flusher: Flusher
-    let copier: ChunkCopier
+    package let names: NameHints
+    package let recovery: RecoveryLog?
+    package let flushList = FlushList()
+    package let invalidations = InvalidationQueue()
+    package let references: InodeReferences
+    package let table: OpenTable
+    package let cache: Monitor<BlockCache>
+    package let routes: SetRoutes
+    package let pool: ConnectionPool
+    package let losses: LossLog
+    package let budget: WriteBudget
+    package let queues: WriteQueues
+    package let source: BlockSource
+    package let layers: Layers
+    package let gate: WriteGate
+    package let files: FileMetadata
+    package let replicas: ReplicaReader
+    package let fetcher: BlockFetcher
+    package let readAhead: ReadAheadMemory
+    package let reader: ChunkReader
+    package let writer: ChunkWriter
+    package let flusher: Flusher
+    package let copier: ChunkCopier
 
-    init(
-        metadata: MetadataClient, routes: SetRoutes, pool: ConnectionPool, names: NameHints,
-        options: ClientOptions
-    ) {
-        (self.names, recovery) = (names, options.recovery)
-        locks = HeldLocks(recovery: recovery)
-        let memory =
-            options.memory
-            ?? ClientMemory(
-                cacheBytes: options.cacheBytes, writeBufferBytes: options.writeBufferBytes)
+    package init(metadata: MetadataClient, connector: any ServerConnector, memory: ClientMemory) {
+        (names, recovery) = (metadata.names, metadata.masters.recovery)
         (number, cache, readAhead) = (memory.addClient(), memory.cache, memory.readAhead)
-        self.routes = routes
-        self.pool = pool
+        references = InodeReferences(recovery: recovery)
+        table = OpenTable(metadata: metadata, references: references, client: number)
+        let reachability = Reachability(connector: connector)
+        routes = SetRoutes(masters: metadata.masters, reachability: reachability)
+        pool = ConnectionPool(connector: connector, reachability: reachability)
         losses = LossLog(names: names, recovery: recovery)
         budget = WriteBudget(memory.writes, client: number)
-        layers = Layers(metadata: metadata, routes: routes, pool: pool)
-        gate = WriteGate(metadata: metadata, routes: routes, layers: layers)
+        source = BlockSource(metadata: metadata, routes: routes, pool: pool)
+        layers = Layers(metadata: metadata, source: source, routes: routes, pool: pool)
+        gate = WriteGate(metadata: metadata, layers: layers)
         files = FileMetadata(
-            metadata: metadata, routes: routes, layers: layers, gate: gate, locks: locks,
-            invalidations: invalidations)
+            metadata: metadata, layers: layers, gate: gate, invalidations: invalidations)
         replicas = ReplicaReader(
-            metadata: metadata, files: files, layers: layers, routes: routes, pool: pool)
+            source: source, files: files, layers: layers, routes: routes,
+            waits: metadata.masters.waits)
         fetcher = BlockFetcher(
-            metadata: metadata, files: files, replicas: replicas, routes: routes, pool: pool,
+            metadata: metadata, files: files, source: source, routes: routes, pool: pool,
             cache: cache)
         reader = ChunkReader(
             files: files, replicas: replicas, fetcher: fetcher, memory: readAhead, cache: cache)
-        let filler = BlockFiller(
-            masters: metadata.masters, files: files, layers: layers, replicas: replicas,
-            routes: routes)
+        let filler = BlockFiller(files: files, layers: layers, source: source, routes: routes)
         queues = WriteQueues(metadata: metadata, routes: routes, pool: pool, filler: filler)
         writer = ChunkWriter(
             files: files, filler: filler, queues: queues,

@@ -1,39 +1,32 @@
 // Keeps the session, the attributes and the layout of open files current.
 
-import Base
-import Caching
+package import Base
+import ClientMetadata
+import ClientPure
+package import ClientSessions
 import Logging
 import Platform
-import Wire
 
 /// Sends the metadata requests that reads and writes need.
-final class FileMetadata: Sendable {
+package final class FileMetadata: Sendable {
     /// The number of chunks in one layout query.
     private static let layoutSpan: UInt32 = 64
     /// The interval at which files in the kernel's cache are revalidated.
-    static let revalidationInterval = Interval.milliseconds(400)
+    package static let revalidationInterval = Interval.milliseconds(400)
     /// The maximum age of a cached size or block when a call uses it.
-    static let cacheAge = Interval.milliseconds(500)
+    package static let cacheAge = Interval.milliseconds(500)
 
     private let metadata: MetadataClient
-    private let routes: SetRoutes
     private let layers: Layers
     private let gate: WriteGate
-    private let locks: HeldLocks
     private let invalidations: InvalidationQueue
-    private var masters: MasterSession { metadata.masters }
-    private var delegations: DelegationCache { metadata.delegations }
+    private var grants: Grants { metadata.grants }
 
     init(
-        metadata: MetadataClient, routes: SetRoutes, layers: Layers, gate: WriteGate,
-        locks: HeldLocks, invalidations: InvalidationQueue
+        metadata: MetadataClient, layers: Layers, gate: WriteGate, invalidations: InvalidationQueue
     ) {
-        self.metadata = metadata
-        self.routes = routes
-        self.layers = layers
-        self.gate = gate
-        self.locks = locks
-        self.invalidations = invalidations
+        (self.metadata, self.layers) = (metadata, layers)
+        (self.gate, self.invalidations) = (gate, invalidations)
     }
 
     /// Returns the location of a chunk's top layer. Queries the layout if it is not cached.
@@ -106,7 +99,7 @@ final class FileMetadata: Sendable {
     }
 
     /// Whether no layer of a chunk is allocated.
-    func isUnallocated(_ chunk: UInt32, of node: OpenInode, _ deadline: Deadline)
+    package func isUnallocated(_ chunk: UInt32, of node: OpenInode, _ deadline: Deadline)
         throws(FileError) -> Bool
     {
         guard try locate(chunk, of: node, deadline) == .absent else { return false }
@@ -120,11 +113,7 @@ final class FileMetadata: Sendable {
     ) throws(FileError) {
         let last = UInt32(Limits.fileSize / UInt64(Limits.chunk))
         let count = min(count, last - first)
-        let query = MetadataQuery.layout(node.inode, first: first, count: count)
-        guard case .layout(let layout) = try metadata.outcome(of: query, deadline) else {
-            throw .io
-        }
-        routes.learn(layout.sets)
+        let layout = try metadata.ask(.layout(node.inode, first: first, count: count), deadline)
         node.state.update { $0.learn(layout, first: first, count: count) }
     }
 
@@ -138,14 +127,12 @@ final class FileMetadata: Sendable {
             if node.session.isDead { continue }
             if case .at(let place) = try locate(chunk, of: node, deadline) {
                 // No data is sent for a file whose creation is not yet committed.
-                try delegations.confirmMade(node.inode, deadline)
+                try metadata.commitJournal(.creation(of: node.inode), deadline)
                 return place
             }
             let count = node.state.withLock { $0.allocation(at: chunk) }
             let change = Change.allocate(node.inode, first: chunk, count: count)
-            if case .layout(let layout)? = try delegations.make(
-                change, deadline, returnsDelegation: false)
-            {
+            if case .layout(let layout)? = try grants.changeLocally(change, deadline) {
                 node.state.update { $0.learn(layout, first: chunk, count: count) }
                 continue
             }
@@ -154,20 +141,16 @@ final class FileMetadata: Sendable {
                 let new = try layers.addOverlay(to: node.inode, index: chunk, session, deadline),
                 new.chain.top != nil
             {
-                if chunk == 0 { delegations.learn(new.chain.layout) }
+                if chunk == 0 { grants.learnFirstChunk(new.chain.layout) }
                 node.state.update { $0.learn(unsurveyed: new.chain, of: chunk) }
                 continue
             }
-            let outcome: Outcome
-            do throws(FileError) {
-                outcome = try metadata.change(change, session: session, deadline)
-            } catch {
-                if error == .io, session.isDead { continue }
-                throw error
+            let outcome = try session.unlessEnded { () throws(FileError) in
+                try metadata.change(change, in: session, deadline)
             }
+            guard let outcome else { continue }
             guard case .layout(let layout) = outcome else { throw .io }
-            routes.learn(layout.sets)
-            if chunk == 0 { delegations.learn(layout) }
+            if chunk == 0 { grants.learnFirstChunk(layout) }
             node.state.update { $0.learn(layout, first: chunk, count: count) }
             // Retry if the set has lost all members, or the file was just truncated.
             if case .at(let place) = node.state.withLock({ $0.map.place(of: chunk) }) {
@@ -178,13 +161,15 @@ final class FileMetadata: Sendable {
     }
 
     /// Bounds the age of the cached size and content (K2). Every call that uses either begins here.
-    func validate(_ node: OpenInode, maxAge: Interval = cacheAge, _ deadline: Deadline)
+    package func validate(_ node: OpenInode, maxAge: Interval = cacheAge, _ deadline: Deadline)
         throws(FileError)
     {
         try reopenIfExpired(node, deadline)
         let now = BootClock.now()
         guard node.state.withLock({ now - $0.validity.validatedAt > maxAge }) else { return }
-        guard delegations.isLeased(node.inode) else { return try refresh([node], deadline) }
+        guard grants.holds(.renewedDelegation, on: node.inode) else {
+            return try refresh([node], deadline)
+        }
         node.state.withLock { $0.validity.renew(at: now) }
     }
 
@@ -203,10 +188,7 @@ final class FileMetadata: Sendable {
                 }
             }
             let asked = BootClock.now()
-            guard
-                case .extended(let outcomes) = try metadata.outcome(of: .look(marks), deadline),
-                outcomes.count == page.count
-            else { throw .io }
+            let outcomes = try metadata.ask(.look(marks), deadline)
             for (index, node) in page.enumerated() {
                 node.state.update {
                     $0.adopt(outcomes[index], truncation: marks[index].truncation, asked: asked)
@@ -217,10 +199,10 @@ final class FileMetadata: Sendable {
     }
 
     /// Revalidates the files that are in the kernel's cache.
-    func revalidateCached(_ nodes: [OpenInode]) {
+    package func revalidateCached(_ nodes: [OpenInode]) {
         let start = BootClock.now()
         let kept = nodes.filter { node in
-            !delegations.isLeased(node.inode)
+            !grants.holds(.renewedDelegation, on: node.inode)
                 && node.state.withLock { $0.pages.isCached }
         }
         do throws(FileError) {
@@ -233,34 +215,39 @@ final class FileMetadata: Sendable {
 
     /// Reopens a file in a new session if its session has ended. Errors: stale (the file no longer
     /// exists), interrupted, timedOut.
-    func reopenIfExpired(_ node: OpenInode, _ deadline: Deadline) throws(FileError) {
+    package func reopenIfExpired(_ node: OpenInode, _ deadline: Deadline) throws(FileError) {
         while node.session.isDead {
             let session: ClientSession
             do throws(FileError) {
-                session = try masters.session(deadline)
+                session = try metadata.masters.session(deadline)
             } catch {
                 // The key was revoked, so there will be no new session.
                 if error == .accessDenied { node.change { $0.buffer.abandon(.io) } }
                 throw error
             }
             do throws(FileError) {
-                let epoch = metadata.writeLeases.epoch
-                let (attributes, layout, _) = try metadata.open(
-                    node.inode, forWriting: node.state.withLock { $0.isWritable }, session: session,
-                    deadline)
-                routes.learn(layout.sets)
-                let neededRight = locks.isLocked(node)
-                let isCounted = node.change {
-                    $0.resume(
-                        in: session, attributes, layout, epoch: epoch, neededRight: neededRight)
+                try session.unlessEnded { () throws(FileError) in
+                    try reopen(node, in: session, deadline)
                 }
-                // Another thread has reopened the file first.
-                if !isCounted { metadata.leases.close(node.inode, in: session) }
             } catch {
-                if error == .io, session.isDead { continue }
                 if error == .stale { node.abandonMissing() }
                 throw error
             }
         }
+    }
+
+    private func reopen(_ node: OpenInode, in session: ClientSession, _ deadline: Deadline)
+        throws(FileError)
+    {
+        let (epoch, isWritable) = (grants.epoch, node.state.withLock { $0.isWritable })
+        let (attributes, layout, _) = try metadata.open(
+            node.inode, forWriting: isWritable, in: session, deadline)
+        // Writes under a lock must not be sent late, when another client may hold the lock.
+        let neededRight = grants.holds(.lock(in: node.session), on: node.inode)
+        let isCounted = node.change {
+            $0.resume(in: session, attributes, layout, epoch: epoch, neededRight: neededRight)
+        }
+        // Another thread has reopened the file first.
+        if !isCounted { metadata.close(node.inode, in: session) }
     }
 }

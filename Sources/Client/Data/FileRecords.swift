@@ -1,7 +1,9 @@
 // The records of one open file in the recovery log (K33).
 
 import Base
-import Caching
+import ClientMetadata
+import ClientPure
+import ClientSessions
 
 /// Part of the `InodeState`.
 struct FileRecords {

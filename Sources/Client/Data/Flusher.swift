@@ -6,15 +6,16 @@
 //  2. Data that was acknowledged under an outdated truncation number is written again under the
 //     new number, so that all of it follows the truncation.
 
-import Base
+package import Base
 import Blocks
-import Caching
+import ClientMetadata
+import ClientPure
+package import ClientSessions
 import Logging
 import Platform
-import Wire
 
 /// A call that may leave the size and mtime uncommitted, if the masters can recover them.
-enum SyncCall {
+package enum SyncCall {
     /// `fsync` and `fdatasync`. Other clients detect an overwrite only by its mtime (K11).
     case sync
     /// It does not wait for the journal, and so cannot rely on it.
@@ -22,9 +23,9 @@ enum SyncCall {
 }
 
 /// Settles the writes of open files.
-final class Flusher: Sendable {
+package final class Flusher: Sendable {
     /// A crash of the client loses no write that is older than this.
-    static let lossWindow = Interval.seconds(1)
+    package static let lossWindow = Interval.seconds(1)
     /// A write is sent at this age and settled in the next round. That leaves time for the journal
     /// within `lossWindow`.
     private static let age = Interval.milliseconds(650)
@@ -48,7 +49,7 @@ final class Flusher: Sendable {
     private let flushList: FlushList
     private let losses: LossLog
     private var masters: MasterSession { metadata.masters }
-    private var delegations: DelegationCache { metadata.delegations }
+    private var grants: Grants { metadata.grants }
 
     init(
         metadata: MetadataClient, files: FileMetadata, writer: ChunkWriter, routes: SetRoutes,
@@ -74,7 +75,7 @@ final class Flusher: Sendable {
     /// Settles all earlier writes to a file, or records their loss as an error of the file (K6).
     /// With `sync`, a size and mtime that the masters can recover after a crash of this client are
     /// left to write-back, which commits them within a second.
-    func settle(
+    package func settle(
         _ node: OpenInode, for sync: SyncCall? = nil, _ deadline: Deadline
     ) throws(FileError) {
         while true {
@@ -98,7 +99,7 @@ final class Flusher: Sendable {
     }
 
     /// Waits until the replicas have all earlier writes to a file, without committing its size.
-    func store(_ node: OpenInode, _ deadline: Deadline) throws(FileError) {
+    package func store(_ node: OpenInode, _ deadline: Deadline) throws(FileError) {
         while true {
             do throws(FileError) {
                 try files.reopenIfExpired(node, deadline)
@@ -114,7 +115,7 @@ final class Flusher: Sendable {
 
     /// Settles stored writes with a publication, which `send` makes from their end and their record
     /// numbers (K37). Returns nil if they must be written again first.
-    func commit(
+    package func commit(
         _ node: OpenInode, _ deadline: Deadline,
         send: (FileEnd, [SetNumber]) throws(FileError) -> Outcome
     ) throws(FileError) -> Attributes? {
@@ -142,7 +143,7 @@ final class Flusher: Sendable {
     }
 
     /// Settles several files, ordered by inode.
-    func settle(_ nodes: [OpenInode], _ deadline: Deadline) throws(FileError) {
+    package func settle(_ nodes: [OpenInode], _ deadline: Deadline) throws(FileError) {
         try flush(nodes, threads: Self.concurrency.awaited, deadline)
         // Some files may have changed meanwhile, or have failed.
         for node in nodes { try settle(node, deadline) }
@@ -215,7 +216,7 @@ final class Flusher: Sendable {
 
     /// Commits the size and mtime for acknowledged data. Returns false if the data must be written
     /// again. `least` extends the file with zeros to that size.
-    func extend(
+    package func extend(
         _ node: OpenInode, to least: UInt64 = 0, _ deadline: Deadline
     ) throws(FileError) -> Bool {
         try node.beginExtend(deadline)
@@ -263,7 +264,9 @@ final class Flusher: Sendable {
     /// Commits the sizes of shared files in batches, as far as their data is acknowledged.
     private func extendTogether(_ nodes: [OpenInode], _ deadline: Deadline) throws(FileError) {
         guard nodes.count > 1, let session = masters.liveSession else { return }
-        var rest = nodes.filter { $0.session === session && !delegations.serves($0.inode) }[...]
+        var rest = nodes.filter {
+            $0.session === session && !grants.holds(.delegation, on: $0.inode)
+        }[...]
         while !rest.isEmpty {
             try extend(batch: rest.prefix(Limits.extendedFiles), session, deadline)
             rest = rest.dropFirst(Limits.extendedFiles)
@@ -302,37 +305,35 @@ final class Flusher: Sendable {
     private func extendLocally(
         _ end: FileEnd, isSynced: Bool, _ deadline: Deadline
     ) throws(FileError) -> FileEndOutcome? {
-        guard delegations.serves(end.inode) else { return nil }
+        guard grants.holds(.delegation, on: end.inode) else { return nil }
         let numbers = routes.numbers { $0.toAnnounce }
-        let change = Change.extend([end], numbers: numbers)
-        let outcome = try delegations.make(change, deadline, isRecoverable: isSynced)
-        guard case .extended(let outcomes)? = outcome else { return nil }
-        routes.numbers { $0.announced(numbers) }
-        return outcomes.first
+        let outcome = try grants.commitLocally(end, numbers, isSynced: isSynced, deadline)
+        if outcome != nil { routes.numbers { $0.announced(numbers) } }
+        return outcome
     }
 
     /// Announces, while a sync sends its data, that a delegated file may be newer or longer than
     /// the masters know. Returns the journal position that includes the announcement, or nil if the
     /// size and mtime must be committed after the data.
-    func announceSync(_ node: OpenInode, _ deadline: Deadline) throws(FileError) -> UInt64? {
+    package func announceSync(_ node: OpenInode, _ deadline: Deadline) throws(FileError) -> UInt64?
+    {
         let isLonger = node.state.withLock { state -> Bool? in
             guard !state.buffer.isStranded, state.buffer.modified != nil, state.hasPlainEnd else {
                 return nil
             }
             return state.size > state.attributes.size
         }
-        guard let isLonger, delegations.serves(node.inode),
-            try delegations.openEnd(of: node.inode, isLonger: isLonger, deadline)
-        else { return nil }
-        return delegations.hurry()
+        guard let isLonger else { return nil }
+        return try grants.openEnd(of: node.inode, isLonger: isLonger, deadline)
     }
     /// Requests the delegation of a shared file while its data is in flight (K22). That saves the
     /// commit after the data.
     private func delegateFile(
         _ node: OpenInode, through last: UInt64, _ deadline: Deadline
     ) throws(FileError) {
-        let (inode, held) = (node.inode, metadata.fileDelegations)
-        guard let session = delegations.grantSession, !delegations.knows(inode) else { return }
+        guard let session = masters.liveSession, session.supportsGrants, metadata.hasJournal,
+            !grants.holds(.remainingDelegation, on: node.inode)
+        else { return }
         try node.beginExtend(deadline)
         defer { node.endExtend() }
         let isLonger = node.state.withLock { state -> Bool? in
@@ -342,19 +343,9 @@ final class Flusher: Sendable {
             guard state.size > state.attributes.size else { return false }
             return state.writes.tailCheckedAt == nil ? nil : true
         }
-        guard let isLonger, !held.covers(inode, isLonger: isLonger, in: session),
-            let ticket = held.ticket()
-        else { return }
-        do throws(FileError) {
-            let change = Change.lock(.file(inode, isLonger: isLonger))
-            guard case .opened = try metadata.change(change, session: session, deadline) else {
-                return
-            }
-            held.granted(inode, isLonger: isLonger, in: session, ticket)
-        } catch {
-            // Without a delegation, the caller commits the size and reports any error of that.
-            if error == .interrupted || error == .timedOut { throw error }
-        }
+        guard let isLonger else { return }
+        // Without a delegation, the caller commits the size and reports any error of that.
+        try metadata.requestDelegation(of: node.inode, isLonger: isLonger, in: session, deadline)
     }
 
     /// Whether the masters know of the acknowledged data, or can recover it if this client dies.
@@ -366,8 +357,8 @@ final class Flusher: Sendable {
         // A commit in progress does not cover this data, and withdraws the announcement.
         try node.beginExtend(deadline)
         defer { node.endExtend() }
-        return metadata.fileDelegations.covers(node.inode, isLonger: !isSizeKnown, in: node.session)
-            || call == .sync && delegations.isEndOpen(of: node.inode, isLonger: !isSizeKnown)
+        return grants.holds(.fileEnd(isLonger: !isSizeKnown, in: node.session), on: node.inode)
+            || call == .sync && grants.holds(.openEnd(isLonger: !isSizeKnown), on: node.inode)
     }
 
     private func extend(
@@ -375,15 +366,8 @@ final class Flusher: Sendable {
     ) throws(FileError) -> [FileEndOutcome] {
         // Settled data is acknowledged, so these record numbers cover it.
         let numbers = routes.numbers { $0.toAnnounce }
-        let change = Change.extend(files, numbers: numbers)
-        metadata.fileDelegations.suspend(files.map(\.inode))
-        let reply = try metadata.change(change, session: session, deadline)
-        guard case .extended(let outcomes) = reply, outcomes.count == files.count else {
-            throw .io
-        }
+        let outcomes = try metadata.commit(files, numbers, in: session, deadline)
         routes.numbers { $0.announced(numbers) }
-        metadata.fileDelegations.remove(
-            outcomes.compactMap { if case .done(let file) = $0 { file.inode } else { nil } })
         return outcomes
     }
 
@@ -423,7 +407,7 @@ final class Flusher: Sendable {
 
     /// Runs write-back until the flush list is closed. Calls `clean` for each file that has become
     /// clean.
-    func run(clean: (OpenInode) -> Void) {
+    package func run(clean: (OpenInode) -> Void) {
         while let nodes = flushList.next(atMost: Self.turn) {
             var oldest = BootClock.now()
             let due = sending(nodes, threads: Self.concurrency.background) { [self] node in
@@ -484,13 +468,14 @@ final class Flusher: Sendable {
 
     /// Settles all closed files before a change destroys content of `victim` (K19). Their sizes
     /// then precede the change in the journal. The caller must not be in the `WriteGate` (V32).
-    func settleClosedFiles(before victim: InodeID?, _ deadline: Deadline) throws(FileError) {
+    package func settleClosedFiles(before victim: InodeID?, _ deadline: Deadline) throws(FileError)
+    {
         try flushClosedFiles(before: victim, deadline)
         try checkClosedFiles(deadline)
     }
     /// The same, but a loss does not refuse the change.
-    func flushClosedFiles(before victim: InodeID?, _ deadline: Deadline) throws(FileError) {
-        guard delegations.isEnabled, flushList.hasDeferred else { return }
+    package func flushClosedFiles(before victim: InodeID?, _ deadline: Deadline) throws(FileError) {
+        guard metadata.hasJournal, flushList.hasDeferred else { return }
         let closed = flushList.nodes.filter { node in
             node.inode != victim && node.state.withLock { $0.buffer.isDeferred }
         }
@@ -500,7 +485,7 @@ final class Flusher: Sendable {
     }
 
     /// Settles the closed files of one volume in a batch.
-    func settleClosedFiles(in volume: VolumeID, _ deadline: Deadline) throws(FileError) {
+    package func settleClosedFiles(in volume: VolumeID, _ deadline: Deadline) throws(FileError) {
         let closed = flushList.nodes.filter { node in
             node.state.withLock { $0.buffer.isDeferred && $0.label.volume == volume }
         }
@@ -509,10 +494,10 @@ final class Flusher: Sendable {
     }
 
     /// Refuses to destroy content if closed files were lost (K19). It waits for no chunk server.
-    func checkClosedFiles(_ deadline: Deadline) throws(FileError) {
-        guard delegations.isEnabled else { return }
+    package func checkClosedFiles(_ deadline: Deadline) throws(FileError) {
+        guard metadata.hasJournal else { return }
         // The journal of a dead session is reported as lost before the change can proceed.
-        if delegations.session == nil { try delegations.confirm(deadline) }
+        try metadata.commitJournal(.endedSession, deadline)
         try losses.checkRemoval(begun: deadline.begin)
     }
 }

@@ -1,17 +1,11 @@
 // The cached state of an open file, and how it follows replies of the masters, changes by other
 // clients and the end of its session.
 
-import Base
-import Caching
+package import Base
+package import ClientMetadata
+package import ClientPure
+package import ClientSessions
 import Platform
-import Wire
-
-/// The fields of a chunk request that come from the file.
-struct ChunkContextParts {
-    let truncation: UInt32
-    let cuts: [Cut]
-    let heardAt: Instant
-}
 
 extension Attributes {
     /// Orders two states of one file. Under a delegation, a new size may keep the ctime.
@@ -19,33 +13,33 @@ extension Attributes {
 }
 
 /// The state of an `OpenInode`, guarded by its lock.
-struct InodeState {
+package struct InodeState {
     /// For this long after a change by another client, a local change may hide a further one.
     private static let sharing = Interval.seconds(10)
 
     /// The session of the file's opens and writes. When it ends, the file resumes in a new one.
-    private(set) var session: ClientSession
-    private(set) var attributes: Attributes {
+    package private(set) var session: ClientSession
+    package private(set) var attributes: Attributes {
         didSet {
             pages.order.noteAttributes(from: oldValue, to: attributes)
             map.noteSize(attributes.size)
         }
     }
-    private(set) var map: FileMap
+    package private(set) var map: FileMap
     /// The volume whose write lease the buffered writes need.
-    private(set) var label: VolumeLabel
+    package private(set) var label: VolumeLabel
     /// The last barrier for which `map` is known to be thawed (V3).
     private(set) var stamp: BarrierNumber
     /// This client removed the file's last name, so its content is not needed after the last close.
-    private(set) var isRemoved = false
+    package private(set) var isRemoved = false
     // Each part changes only through its own methods.
-    var buffer = WriteBuffer()
-    var writes = WriteState()
-    var reads = ReadState()
-    var handles = HandleCounts()
+    package var buffer = WriteBuffer()
+    package var writes = WriteState()
+    package var reads = ReadState()
+    package var handles = HandleCounts()
     var records = FileRecords()
-    var validity: CacheValidity
-    var pages: PageCacheState
+    package var validity: CacheValidity
+    package var pages: PageCacheState
 
     init(
         _ attributes: Attributes, _ layout: Layout, _ session: ClientSession, epoch: Int
@@ -62,11 +56,11 @@ struct InodeState {
     }
 
     /// Whether the file has buffered writes or can get some.
-    var isWritable: Bool { handles.writers > 0 || !buffer.isClean }
+    package var isWritable: Bool { handles.writers > 0 || !buffer.isClean }
     /// Whether the file was created without a name, and has not got one.
-    var isNameless: Bool { attributes.flags.contains(.linkable) }
+    package var isNameless: Bool { attributes.flags.contains(.linkable) }
     /// The size, including buffered writes.
-    var size: UInt64 { max(attributes.size, buffer.end ?? 0) }
+    package var size: UInt64 { max(attributes.size, buffer.end ?? 0) }
     /// Whether the masters' size covers everything that is acknowledged.
     var isSizeKnown: Bool {
         let settlement = buffer.settlement(of: attributes.size)
@@ -74,7 +68,7 @@ struct InodeState {
     }
 
     /// The attributes, including buffered writes.
-    var shown: Attributes {
+    package var shown: Attributes {
         var shown = attributes
         shown.size = size
         if writes.isSparse { shown.flags.insert(.sparse) }
@@ -102,15 +96,13 @@ struct InodeState {
         return max(now, max(last, changed) + Interval(nanoseconds: 1))
     }
 
-    func context(of block: FileBlock) -> ChunkContextParts {
-        ChunkContextParts(
-            truncation: map.truncation, cuts: map.cuts(of: block.chunk), heardAt: validity.heardAt)
-    }
-
-    /// A frozen layer is read under its own truncation number.
-    func context(of block: FileBlock, at place: BlockPlace) -> ChunkContextParts {
-        guard let bounds = place.bounds else { return context(of: block) }
-        return ChunkContextParts(truncation: bounds.truncation, cuts: [], heardAt: validity.heardAt)
+    /// The read of `count` blocks. A frozen layer is read under its own truncation number.
+    func read(of first: FileBlock, count: Int, at place: BlockPlace) -> BlockRead {
+        BlockRead(
+            set: place.set, chunk: place.chunk,
+            truncation: place.bounds?.truncation ?? map.truncation,
+            cuts: place.bounds == nil ? map.cuts(of: first.chunk) : [], block: first.blockInChunk,
+            count: count, heardAt: validity.heardAt)
     }
     /// A read restarts if this number changes, because it may have used an outdated layout.
     var contentVersion: Int { validity.changes + Int(map.truncation) }
@@ -143,7 +135,7 @@ struct InodeState {
         map.forgetChain(of: chunk)
         reads.poisonAll()
     }
-    mutating func relabel(_ new: VolumeLabel) { label = new }
+    package mutating func relabel(_ new: VolumeLabel) { label = new }
 
     /// Applies the reply to a thaw. A thaw changes no content, so the caches stay valid.
     mutating func adoptThaw(_ new: Attributes, _ layout: Layout) {
@@ -158,11 +150,11 @@ struct InodeState {
 
     /// The number of chunks to allocate, starting at `chunk`.
     mutating func allocation(at chunk: UInt32) -> UInt32 { map.allocation(at: chunk) }
-    mutating func markRemoved() { isRemoved = true }
+    package mutating func markRemoved() { isRemoved = true }
 
     /// Applies attributes that came without a layout. `end` is given if they answer a local change,
     /// and is the minimum size after that change.
-    mutating func adopt(_ new: Attributes, own end: UInt64? = nil) {
+    package mutating func adopt(_ new: Attributes, own end: UInt64? = nil) {
         guard !new.isOlder(than: attributes) else { return }
         let isSame = isContent(of: new) && new.changed == attributes.changed
         let isOwn =
@@ -180,7 +172,7 @@ struct InodeState {
     }
 
     /// Applies attributes and a layout from the same reply.
-    mutating func adopt(_ new: Attributes, _ layout: Layout, first: UInt32, count: UInt32) {
+    package mutating func adopt(_ new: Attributes, _ layout: Layout, first: UInt32, count: UInt32) {
         let isNews = new.changed >= attributes.changed && layout.truncation >= map.truncation
         if layout.truncation == map.truncation {
             adopt(new)
@@ -193,7 +185,7 @@ struct InodeState {
     }
 
     /// Applies the reply to a local truncation. Returns the attributes to show.
-    mutating func adopt(
+    package mutating func adopt(
         _ new: Attributes, _ layout: Layout, cutAt size: UInt64, knownChunks: UInt32 = 1
     ) -> Attributes {
         let seen = validity.changedAt
@@ -227,7 +219,7 @@ struct InodeState {
     }
 
     /// Applies the reply to a revalidation that was sent at `asked` with this truncation number.
-    mutating func adopt(_ outcome: FileEndOutcome, truncation: UInt32, asked: Instant) {
+    package mutating func adopt(_ outcome: FileEndOutcome, truncation: UInt32, asked: Instant) {
         switch outcome {
         case .done(let new):
             guard truncation == map.truncation else { return }
@@ -249,7 +241,9 @@ struct InodeState {
 
     var hasUnreportedLoss: Bool { writes.reportedFailures < buffer.failures }
     /// The error that no handle has reported yet, unless the file is removed.
-    var unreportedLoss: FileError? { hasUnreportedLoss && !isRemoved ? buffer.lastFailure : nil }
+    package var unreportedLoss: FileError? {
+        hasUnreportedLoss && !isRemoved ? buffer.lastFailure : nil
+    }
     /// Marks all errors as reported. Returns their number and the last one.
     mutating func reportFailures() -> (UInt64, FileError?) {
         writes.noteReported(buffer.failures)

@@ -1,99 +1,61 @@
-// Sends batches of requests for layers to chunk servers, concurrently and with failover.
+// Sends batches of requests for layers to chunk servers, concurrently and with retries.
 //
 // Invariant: a call gives up after a few rounds without success, because a merged layer's replica
 // set may no longer exist.
 
 import Base
-import Caching
+import ClientMetadata
+import ClientPure
+import ClientSessions
 import Platform
-import Transport
 import Wire
 
 struct LayerRequests: Sendable {
-    struct Read {
-        let layer: ChunkLayer
-        let cuts: [Cut]
-        let block: UInt16
-        /// 0 requests the block map.
-        let count: UInt16
-    }
-    private struct Failures {
-        var tried: Set<DiskID> = []
-        var damaged: Set<DiskID> = []
-    }
-
     private static let concurrentReads = 64
     private static let concurrentFills = 8
     private static let rounds = 2 * Limits.members
-    private static let readTimeouts = RequestTimeouts(silence: .seconds(1), reply: .seconds(2))
+    /// A round of reads tries every replica, so they need fewer.
+    private static let readRounds = 3
 
     let metadata: MetadataClient
+    let source: BlockSource
     let routes: SetRoutes
     let pool: ConnectionPool
 
     /// Returns a value for each read, or nil for one whose replicas are all damaged. `decode`
     /// returns nil for a damaged reply. The whole result is nil as described in `Layers`.
     func read<Value>(
-        _ reads: [Read], _ deadline: Deadline, decode: (Read, [ReadReply]) -> Value?
-    ) throws(FileError) -> [Value?]? {
-        var values: [Value?] = []
+        _ reads: [BlockRead], _ deadline: Deadline, decode: (Int, [ReadReply]) -> Value?
+    )
+        throws(FileError) -> [Value?]?
+    {
+        var values = [Value?](repeating: nil, count: reads.count)
         for start in stride(from: 0, to: reads.count, by: Self.concurrentReads) {
-            let batch = Array(reads[start...].prefix(Self.concurrentReads))
-            guard let part = try read(batch: batch, deadline, decode) else { return nil }
-            values += part
+            let (session, since) = (try metadata.masters.session(deadline), BootClock.now())
+            var pending = Array(reads.indices[start...].prefix(Self.concurrentReads))
+            var retry = RetryPolicy(deadline: nil)
+            for round in 0..<Self.readRounds where !pending.isEmpty {
+                let sent = exchange(&pending, with: [])
+                let sets = sent.map { reads[$0].set }
+                try prepare(round, sets, since: since, &retry, deadline)
+                guard sets.allSatisfy({ routes.view(of: $0)?.locations.isEmpty == false }) else {
+                    return nil
+                }
+                let answers = try source.read(sent.map { reads[$0] }, in: session, deadline) {
+                    decode(sent[$0], $1)
+                }
+                for (index, answer) in zip(sent, answers) {
+                    switch answer {
+                    case .content(let value): values[index] = value
+                    case .damaged: break
+                    case .outdated, .fenced: return nil
+                    case .unavailable: pending.append(index)
+                    }
+                }
+            }
+            guard pending.isEmpty else { return nil }
         }
         return values
-    }
-
-    private func read<Value>(
-        batch reads: [Read], _ deadline: Deadline, _ decode: (Read, [ReadReply]) -> Value?
-    ) throws(FileError) -> [Value?]? {
-        let (session, since) = (try metadata.masters.session(deadline), BootClock.now())
-        var values = [Value?](repeating: nil, count: reads.count)
-        var failures = [Failures](repeating: Failures(), count: reads.count)
-        var pending = Array(reads.indices)
-        var retry = RetryPolicy(deadline: nil)
-        for round in 0..<Self.rounds {
-            try prepare(round, pending.map { reads[$0].layer.set }, since: since, &retry, deadline)
-            var calls: [ReplicaCall] = []
-            var views: [SetView] = []
-            for index in pending {
-                let read = reads[index]
-                guard let view = routes.view(of: read.layer.set), !view.locations.isEmpty,
-                    let context = try context(.read, read.layer, read.cuts, view, session, deadline)
-                else { return nil }
-                let readers = routes.readers(of: view)
-                let untried = readers.first { !failures[index].tried.contains($0.disk) }
-                if untried == nil { failures[index].tried = [] }
-                let request = ReadRequest(
-                    context: context, chunk: read.layer.chunk, block: read.block, count: read.count,
-                    backupFrom: routes.numbers { $0.number(of: read.layer.set, heard: since) })
-                let replica = untried ?? readers[0]
-                calls.append(
-                    ReplicaCall(
-                        frame: request.frame(), location: replica, isMeasured: read.count > 0))
-                views.append(view)
-            }
-            let answers = try pool.call(calls, for: .reading, Self.readTimeouts, deadline)
-            for (position, index) in exchange(&pending, with: []).enumerated() {
-                let (read, disk) = (reads[index], calls[position].location.disk)
-                let answer = ReplicaAnswer(
-                    answers[position], from: disk, for: read.layer.chunk, session, routes
-                ) { decode(read, $0) }
-                switch answer {
-                case .content(let value): values[index] = value
-                case .damaged: failures[index].damaged.insert(disk)
-                case .outdated, .fenced: return nil
-                case .unavailable: break
-                }
-                failures[index].tried.insert(disk)
-                let isLost = failures[index].damaged.isSuperset(
-                    of: views[position].locations.map(\.disk))
-                if values[index] == nil, !isLost { pending.append(index) }
-            }
-            if pending.isEmpty { return values }
-        }
-        return nil
     }
 
     /// Sends each list of extents as one request. The result is as for `Layers.fill`.
@@ -109,7 +71,7 @@ struct LayerRequests: Sendable {
             try prepare(round, [layer.set], since: since, &retry, deadline)
             guard round < Self.rounds, let view = routes.view(of: layer.set),
                 let primary = SetRoutes.primary(of: view),
-                let context = try context(.write, layer, cuts, view, session, deadline)
+                let context = try context(layer, cuts, view, session, deadline)
             else { return nil }
             let sent = Array(pending.prefix(Self.concurrentFills))
             pending.removeFirst(sent.count)
@@ -118,7 +80,7 @@ struct LayerRequests: Sendable {
                     context: context, sequence: RequestNumber(rawValue: aliveBefore.rawValue),
                     firstUnacked: RequestNumber(rawValue: 0), extents: extents)
                 let frame = FillRequest(write, needsChunk: needsChunk).frame()
-                return ReplicaCall(frame: frame, location: primary, isMeasured: round == 0)
+                return ReplicaCall(frame, to: primary, isMeasured: round == 0)
             }
             let waiting = pending.count
             for (extents, reply) in zip(sent, try pool.write(calls, until: deadline)) {
@@ -156,11 +118,11 @@ struct LayerRequests: Sendable {
 
     /// Returns nil if the session has ended, or if a restricted client gets no permit.
     private func context(
-        _ rights: Rights, _ layer: ChunkLayer, _ cuts: [Cut], _ view: SetView,
+        _ layer: ChunkLayer, _ cuts: [Cut], _ view: SetView,
         _ session: ClientSession, _ deadline: Deadline
     ) throws(FileError) -> ChunkContext? {
         guard !session.isDead,
-            let permits = try metadata.permits(rights, on: [layer.chunk], session, deadline)
+            let permits = try metadata.permits(.write, on: [layer.chunk], session, deadline)
         else { return nil }
         return ChunkContext(
             set: layer.set, epoch: view.configuration.epoch, session: session.id,

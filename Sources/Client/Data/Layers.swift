@@ -10,13 +10,14 @@
 //     therefore valid only with the successor that the layer had when the map was read.
 
 package import Base
-import Blocks
-import Caching
-import Platform
+package import Blocks
+import ClientMetadata
+import ClientPure
+package import ClientSessions
 import Synchronization
 import Wire
 
-enum LayerBlock {
+package enum LayerBlock {
     /// From the start of the block to its last visible byte; at least one byte.
     case content([UInt8])
     /// The layer lacks the block, or the block is beyond the layer's length.
@@ -25,24 +26,38 @@ enum LayerBlock {
     case damaged
 }
 
+package struct BlockMap {
+    /// The stored size of each block of a layer; 0 if the block is absent.
+    package let stored: [UInt32]
+    /// The last record that the replica had committed.
+    package let number: RecordNumber
+    package var isEmpty: Bool { !stored.contains { $0 > 0 } }
+
+    init?(_ reply: ReadReply) {
+        guard reply.stored.count == Limits.blocksPerChunk else { return nil }
+        (stored, number) = (reply.stored, reply.number)
+    }
+}
+
 /// A chain, and the stored size of each block in each of its layers.
-struct SurveyedChain {
+package struct SurveyedChain {
     let chain: ChunkChain
     let stored: [[UInt32]]
 
-    /// For each block, the layer that supplies it and its stored size there.
-    var sources: [(layer: ChunkLayer, stored: UInt32)?] {
+    /// For each block, its stored size in the layer that supplies it. The size must come first, for
+    /// the reason given at `OverlayWrite.Fill`.
+    package var sources: [(stored: UInt32, layer: ChunkLayer)?] {
         let layers = chain.layers
         return (0..<Limits.blocksPerChunk).map { block in
             let found = layers.indices.first {
                 stored[$0][block] > 0 && layers[$0].visibleBytes(of: block) > 0
             }
-            return found.map { (layers[$0], stored[$0][block]) }
+            return found.map { (stored[$0][block], layers[$0]) }
         }
     }
 }
 
-final class Layers: Sendable {
+package final class Layers: Sendable {
     private struct CachedMap {
         let successor: ChunkID?
         let stored: [UInt32]
@@ -51,33 +66,22 @@ final class Layers: Sendable {
         let file: InodeID?
     }
     private let metadata: MetadataClient
-    private let routes: SetRoutes
     private let requests: LayerRequests
     private let maps = Mutex(RecentTable<ChunkID, CachedMap?>(generation: 2_048))
 
-    init(metadata: MetadataClient, routes: SetRoutes, pool: ConnectionPool) {
+    init(metadata: MetadataClient, source: BlockSource, routes: SetRoutes, pool: ConnectionPool) {
         self.metadata = metadata
-        self.routes = routes
-        requests = LayerRequests(metadata: metadata, routes: routes, pool: pool)
+        requests = LayerRequests(metadata: metadata, source: source, routes: routes, pool: pool)
     }
 
     // MARK: Chains
 
     /// Queries the layers of a chunk. A restricted client also gets read permits. Errors: stale.
-    func chain(of inode: InodeID, index: UInt32, _ deadline: Deadline) throws(FileError)
+    package func chain(of inode: InodeID, index: UInt32, _ deadline: Deadline) throws(FileError)
         -> ChunkChain
     {
-        while true {
-            let session = try metadata.masters.session(deadline)
-            do throws(FileError) {
-                let query = MetadataQuery.volume(.chain(inode, index: index))
-                let reply = try metadata.query(query, session: session, deadline)
-                guard case .volume(.chain(let chain)) = reply else { throw .io }
-                routes.learn(chain.layout.sets)
-                return chain
-            } catch {
-                guard error == .io, session.isDead else { throw error }
-            }
+        try metadata.masters.inSession(deadline) { (session) throws(FileError) in
+            try metadata.ask(.chain(inode, index: index), in: session, deadline)
         }
     }
 
@@ -90,11 +94,10 @@ final class Layers: Sendable {
             if !session.hasAskedFormat { try metadata.masters.learnFormat(session, deadline) }
             guard session.supports(format: Feature.overlays.format) else { return nil }
             let change = Change.volume(.overlay(inode, index: index, set: .none))
-            let reply = try metadata.reply(to: change, session: session, deadline)
+            let reply = try metadata.reply(to: change, in: session, deadline)
             guard case .volume(.overlay(let file, let layout, let chain)) = reply else {
                 return nil
             }
-            routes.learn(layout.sets + chain.layout.sets)
             return (file, layout, chain)
         } catch {
             // Masters that are short of memory still allow a thaw.
@@ -106,7 +109,7 @@ final class Layers: Sendable {
     /// Reads the block maps of a chain that the masters have just returned. The result may be of a
     /// newer chain. A writer may use an older chain, and needs no confirmation of an empty top
     /// layer, because the primary checks each fill. Errors: io (a layer is damaged or lost), stale.
-    func survey(
+    package func survey(
         _ first: ChunkChain, of inode: InodeID, index: UInt32, isForWriter: Bool = false,
         _ deadline: Deadline
     ) throws(FileError) -> SurveyedChain {
@@ -118,7 +121,7 @@ final class Layers: Sendable {
             let unknown = layers.indices.filter { stored[$0].isEmpty }
             let cuts = FileMap(chain.layout, first: index, count: 1).cuts(of: index)
             let read = try blockMaps(of: unknown.map { layers[$0] }, cuts: cuts, deadline)
-            for (position, map) in zip(unknown, read ?? []) { stored[position] = map }
+            for (position, map) in zip(unknown, read ?? []) { stored[position] = map.stored }
             let empty = unknown.filter { !stored[$0].contains { $0 > 0 } }
             if read == nil || empty.contains(where: { !isForWriter || layers[$0].bounds.isFrozen })
             {
@@ -157,34 +160,36 @@ final class Layers: Sendable {
 
     // MARK: Single layers
 
-    /// The stored size of each block of each layer, 0 if the block is absent. `cuts` are those of a
-    /// layer that is not frozen. Errors: io (a layer is damaged).
-    func blockMaps(of layers: [ChunkLayer], cuts: [Cut] = [], _ deadline: Deadline)
-        throws(FileError) -> [[UInt32]]?
+    /// `cuts` are those of a layer that is not frozen. Errors: io (a layer is damaged).
+    package func blockMaps(of layers: [ChunkLayer], cuts: [Cut] = [], _ deadline: Deadline)
+        throws(FileError) -> [BlockMap]?
     {
-        let reads = layers.map { LayerRequests.Read(layer: $0, cuts: cuts, block: 0, count: 0) }
+        let reads = layers.map { BlockRead($0, cuts: cuts, block: 0, count: 0) }
         let maps = try requests.read(reads, deadline) { _, replies in
-            replies.last.flatMap { $0.stored.count == Limits.blocksPerChunk ? $0.stored : nil }
+            replies.last.flatMap(BlockMap.init)
         }
         guard let maps else { return nil }
-        if maps.contains(nil) { throw .io }
+        if maps.contains(where: { $0 == nil }) { throw .io }
         return maps.compactMap(\.self)
     }
 
     /// Reads blocks of frozen layers concurrently, and verifies their checksums.
-    func read(_ blocks: [(layer: ChunkLayer, block: UInt16)], _ deadline: Deadline)
+    package func read(_ blocks: [(layer: ChunkLayer, block: UInt16)], _ deadline: Deadline)
         throws(FileError) -> [LayerBlock]?
     {
-        let reads = blocks.map { LayerRequests.Read(layer: $0, cuts: [], block: $1, count: 1) }
-        return try requests.read(reads, deadline, decode: Self.assemble)?.map { $0 ?? .damaged }
+        let reads = blocks.map { BlockRead($0, block: $1, count: 1) }
+        return try requests.read(reads, deadline) { index, replies in
+            Self.assemble(blocks[index].block, of: blocks[index].layer, replies)
+        }?.map { $0 ?? .damaged }
     }
 
     /// Returns nil if a checksum is wrong.
-    private static func assemble(_ read: LayerRequests.Read, _ replies: [ReadReply]) -> LayerBlock?
+    private static func assemble(_ block: UInt16, of layer: ChunkLayer, _ replies: [ReadReply])
+        -> LayerBlock?
     {
         let all = replies.flatMap(\.pieces)
-        guard !all.isEmpty, read.layer.visibleBytes(of: Int(read.block)) > 0 else { return .absent }
-        let pieces = read.layer.clip(all)
+        guard !all.isEmpty, layer.visibleBytes(of: Int(block)) > 0 else { return .absent }
+        let pieces = layer.clip(all)
         let length = pieces.reduce(1) { max($0, Int($1.extent.start + $1.visible)) }
         var content = [UInt8](repeating: 0, count: length)
         let isSound = content.withUnsafeMutableBytes { target in
@@ -199,7 +204,7 @@ final class Layers: Sendable {
 
     /// The extent with which `fill` copies a block. It changes neither the size nor the mtime that
     /// the masters recover after a crash.
-    static func extent(
+    package static func extent(
         _ content: [UInt8], block: UInt16, for chunk: ChunkID, probe: inout CompressionProbe
     ) -> Extent {
         let place = ExtentPlace(chunk: chunk, block: block, start: 0, fileEnd: 0, modified: .zero)
@@ -209,7 +214,7 @@ final class Layers: Sendable {
     /// Writes those of the blocks that a layer lacks (V4), under its truncation number. Returns a
     /// record number that covers them. No record before `aliveBefore` has deleted the layer.
     /// Errors: noSpace, io, accessDenied.
-    func fill(
+    package func fill(
         _ extents: [Extent], into layer: ChunkLayer, cuts: [Cut] = [], needsChunk: Bool,
         aliveBefore: RecordNumber = .none, session: ClientSession, _ deadline: Deadline
     ) throws(FileError) -> RecordNumber? {
@@ -226,19 +231,5 @@ final class Layers: Sendable {
         return try requests.fill(
             frames, into: layer, cuts: cuts, needsChunk: needsChunk, aliveBefore: aliveBefore,
             session, deadline)
-    }
-}
-
-extension FileSystem {
-    /// For each block of a chunk of a live or historical file, the layer that supplies it; nil for
-    /// a hole. Errors: stale, io (a layer is damaged or lost), interrupted, timedOut.
-    package func blockSources(
-        of inode: InodeID, index: UInt32, _ cancellation: Cancellation? = nil
-    ) throws(FileError) -> [ChunkLayer?] {
-        let deadline = deadline(cancellation)
-        let chain = try data.layers.chain(of: inode, index: index, deadline)
-        return try data.layers.survey(chain, of: inode, index: index, deadline).sources.map {
-            $0?.layer
-        }
     }
 }

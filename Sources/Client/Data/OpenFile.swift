@@ -1,15 +1,17 @@
 // A handle of an open file, which corresponds to an open file description.
 
 package import Base
-import Caching
+package import ClientMetadata
+import ClientPure
+package import ClientSessions
 import Platform
 import Synchronization
 
 /// A handle of an open file.
 package final class OpenFile: Sendable {
     package let inode: InodeID
-    let node: OpenInode
-    let options: OpenOptions
+    package let node: OpenInode
+    package let options: OpenOptions
     /// The number of the file's errors that flush or sync, and that write, have returned (K6).
     private let reported: Mutex<(flush: UInt64, write: UInt64)>
     private let readAhead = Mutex(ReadAhead())
@@ -18,10 +20,12 @@ package final class OpenFile: Sendable {
     private let recorded = Mutex<(record: HandleRecord, entry: RecoveryLog.Entry)?>(nil)
     /// The last close that its overwrites follow, and the file's directory at that time (K19).
     private let ordered = Mutex<(close: UInt64, directory: InodeID)?>(nil)
-    /// The `DelegationCache` counts this open, not the leader.
-    let isLocal: Bool
+    /// A delegation counts this open, not the leader.
+    package let isLocal: Bool
     /// The size, the truncation number and the mtime of the file when it was opened.
-    let version: FileEnd
+    package let version: FileEnd
+
+    package var id: HandleID { HandleID(inode: inode, number: number) }
 
     init(number: UInt64, node: OpenInode, options: OpenOptions, isLocal: Bool) {
         (self.number, self.isLocal) = (number, isLocal)
@@ -36,7 +40,7 @@ package final class OpenFile: Sendable {
         reported = Mutex((heard, heard))
     }
     /// Replaces a handle that was just opened with one of an earlier process.
-    convenience init(inheriting record: HandleRecord, _ new: OpenFile) {
+    package convenience init(inheriting record: HandleRecord, _ new: OpenFile) {
         self.init(number: record.number, node: new.node, options: new.options, isLocal: new.isLocal)
         // The record of the file's errors can be gone once every handle has reported them.
         let count = node.state.withLock { $0.buffer.failures }
@@ -46,7 +50,7 @@ package final class OpenFile: Sendable {
     }
 
     /// Adds the handle to the recovery log.
-    func record(isDirect: Bool, request: UInt64, in log: RecoveryLog) {
+    package func record(isDirect: Bool, request: UInt64, in log: RecoveryLog) {
         let (flush, write) = reported.withLock { $0 }
         let record = HandleRecord(
             number: number, inode: inode, options: options, isDirect: isDirect, request: request,
@@ -54,7 +58,7 @@ package final class OpenFile: Sendable {
         recorded.withLock { $0 = (record, log.add(.handle(record))) }
     }
     /// The errors that the handle has taken so far have reached its program.
-    func confirmReports(in log: RecoveryLog) {
+    package func confirmReports(in log: RecoveryLog) {
         node.confirmReports()
         recorded.withLock { recorded in
             guard var (record, entry) = recorded else { return }
@@ -63,12 +67,12 @@ package final class OpenFile: Sendable {
             recorded = (record, entry)
         }
     }
-    func removeRecord(from log: RecoveryLog) {
+    package func removeRecord(from log: RecoveryLog) {
         log.remove(recorded.withLock { $0.take()?.entry } ?? .none)
     }
 
     /// The error that a write must return, if the file had one since this handle's last report.
-    func takeWriteError() -> FileError? {
+    package func takeWriteError() -> FileError? {
         let (failures, failure) = node.state.withLock { $0.reportFailures() }
         let isUnreported = reported.withLock { exchange(&$0.write, with: failures) < failures }
         return isUnreported ? failure : nil
@@ -76,7 +80,7 @@ package final class OpenFile: Sendable {
     /// The error that a flush must return. With `isClose`, the caller may be closing an inherited
     /// or duplicated descriptor, and ignore the result. The error therefore remains for the writer
     /// until `write` or `fsync` has returned it.
-    func takeFlushError(isClose: Bool) -> FileError? {
+    package func takeFlushError(isClose: Bool) -> FileError? {
         // A reader has lost nothing.
         if isClose, !options.write { return nil }
         let (failures, failure) = node.state.withLock { $0.reportFailures() }
@@ -90,13 +94,13 @@ package final class OpenFile: Sendable {
 
     /// Makes later reads fetch only the blocks that they need.
     package func stopReadAhead() { readAhead.withLock { $0.stop() } }
-    var readsRandomly: Bool { readAhead.withLock { $0.isRandom } }
+    package var readsRandomly: Bool { readAhead.withLock { $0.isRandom } }
     func withReadAhead<Value: Sendable>(_ body: (inout ReadAhead) -> Value) -> Value {
         readAhead.withLock { body(&$0) }
     }
 
-    var overwriteOrder: (close: UInt64, directory: InodeID)? { ordered.withLock { $0 } }
-    func orderOverwrites(after close: UInt64, in directory: InodeID) {
+    package var overwriteOrder: (close: UInt64, directory: InodeID)? { ordered.withLock { $0 } }
+    package func orderOverwrites(after close: UInt64, in directory: InodeID) {
         ordered.withLock { $0 = (close, directory) }
     }
 }

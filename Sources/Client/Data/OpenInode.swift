@@ -8,15 +8,17 @@
 //  4. No read combines a size with chunks of other content. Attributes and a layout from different
 //     replies are inconsistent until one reply contains both.
 
-import Base
-import Caching
-import Platform
+package import Base
+package import ClientMetadata
+import ClientPure
+package import ClientSessions
+package import Platform
 
 /// Shared by the file's handles, the write-back thread and network callbacks.
-final class OpenInode: Sendable {
+package final class OpenInode: Sendable {
 
-    let inode: InodeID
-    let state: Monitor<InodeState>
+    package let inode: InodeID
+    package let state: Monitor<InodeState>
     private let budget: WriteBudget
     /// Weak, because the list retains dirty files.
     private weak let flushList: FlushList?
@@ -24,23 +26,24 @@ final class OpenInode: Sendable {
     private let names: NameHints
     private let recovery: RecoveryLog?
 
-    init(
-        _ attributes: Attributes, _ layout: Layout, session: ClientSession, epoch: Int,
-        data: DataPath
-    ) {
-        inode = attributes.inode
+    package init(_ version: FileVersion, data: DataPath) {
+        inode = version.attributes.inode
         budget = data.budget
         flushList = data.flushList
         (losses, names, recovery) = (data.losses, data.names, data.recovery)
-        state = Monitor(
-            InodeState(attributes, layout, session, epoch: epoch), rank: .inode)
+        let layout = version.layout
+        var first = InodeState(version.attributes, layout, version.session, epoch: version.epoch)
+        if let chain = version.presumedChain {
+            first.learn(chain, layout, of: 0, version: first.map.layers.version)
+        }
+        state = Monitor(first, rank: .inode)
     }
 
-    var session: ClientSession { state.withLock { $0.session } }
-    var flags: InodeFlags { state.withLock { $0.attributes.flags } }
+    package var session: ClientSession { state.withLock { $0.session } }
+    package var flags: InodeFlags { state.withLock { $0.attributes.flags } }
 
     /// Changes the write buffer. Wakes waiting threads, updates the budget and records losses.
-    func change<Result>(_ body: (inout InodeState) -> Result) -> Result {
+    package func change<Result>(_ body: (inout InodeState) -> Result) -> Result {
         var (delta, mustList) = (0, false)
         let result = state.update { state -> Result in
             let (before, wasDeferred) = (state.buffer.accounts, state.buffer.isDeferred)
@@ -73,7 +76,7 @@ final class OpenInode: Sendable {
     }
     /// Lets a successor know that the kernel's size of the file is not too large (K34). An outdated
     /// record is harmless, so it is only written at an open, a truncation and a suspension.
-    func recordSize() {
+    package func recordSize() {
         guard let recovery else { return }
         state.withLock { state in
             let isBounded = state.pages.order.sizeBound <= state.size
@@ -89,7 +92,7 @@ final class OpenInode: Sendable {
         }
     }
     /// Continues with the errors that the file had in an earlier process.
-    func inherit(_ count: UInt64, reported: UInt64, _ error: FileError) {
+    package func inherit(_ count: UInt64, reported: UInt64, _ error: FileError) {
         state.withLock { state in
             state.buffer.inherit(failures: count, error)
             state.writes.noteReported(reported)
@@ -122,7 +125,7 @@ final class OpenInode: Sendable {
     }
 
     /// Discards the buffered writes of a removed file that has no handle left.
-    func discardIfUnused() {
+    package func discardIfUnused() {
         change { state in
             if state.handles.users == 0 { state.buffer.abandon(nil) }
         }
@@ -144,10 +147,10 @@ final class OpenInode: Sendable {
     func endWrite() { state.update { $0.writes.endWrite() } }
 
     /// Excludes other commits of the size until `endExtend`. Errors: interrupted, timedOut.
-    func beginExtend(_ deadline: Deadline) throws(FileError) {
+    package func beginExtend(_ deadline: Deadline) throws(FileError) {
         try state.wait(deadline) { state -> Void? in
             state.writes.beginExtend() ? () : nil
         }
     }
-    func endExtend() { state.update { $0.writes.endExtend() } }
+    package func endExtend() { state.update { $0.writes.endExtend() } }
 }

@@ -3,33 +3,33 @@
 // Invariant: the kernel learns of a change within a second, so it may serve cached pages without a
 // request for each read.
 
-import Base
-import Caching
+package import Base
+package import ClientPure
 import Platform
 
 /// The kernel's cache of one file.
-struct PageCacheState {
-    var order: InvalidationOrder
-    var retention = PageRetention()
+package struct PageCacheState {
+    package var order: InvalidationOrder
+    package var retention = PageRetention()
     /// The kernel may have current pages of the file.
-    private(set) var isCached = false
+    package private(set) var isCached = false
     /// The last change that has outdated some pages.
     private var lastStaleChange: UInt64 = 0
     private var scatter = Scatter()
     /// Ranges that are being fetched for a prefill.
     private var planned: [Range<UInt64>] = []
     /// Prefills that are writing to the page cache now.
-    private(set) var prefills = 0
+    package private(set) var prefills = 0
     /// The file has changed during one of them.
-    private(set) var hasStalePrefill = false
+    package private(set) var hasStalePrefill = false
 
     init(size: UInt64) { order = InvalidationOrder(size: size) }
 
-    var hasStalePages: Bool { order.finished < lastStaleChange }
+    package var hasStalePages: Bool { order.finished < lastStaleChange }
     /// The kernel has dropped the pages that predate the known changes, and gets no more of them.
-    var isSettled: Bool { order.isCurrent && !hasStalePrefill }
+    package var isSettled: Bool { order.isCurrent && !hasStalePrefill }
 
-    mutating func markCached() {
+    package mutating func markCached() {
         isCached = true
         retention.markCached()
     }
@@ -39,7 +39,7 @@ struct PageCacheState {
     }
     /// The kernel has the file open from an earlier process, with any pages (K34). If the file
     /// may be shorter than the kernel assumes, each short read must follow the invalidation.
-    mutating func distrust(mayBeShorter: Bool) {
+    package mutating func distrust(mayBeShorter: Bool) {
         inherit(.diverged)
         if mayBeShorter { order.forgetSize() }
         invalidate()
@@ -48,7 +48,7 @@ struct PageCacheState {
     mutating func markEmptied() { isCached = false }
 
     /// Marks the kernel's pages and attributes as outdated.
-    mutating func invalidate() {
+    package mutating func invalidate() {
         order.noteChange()
         if isCached { lastStaleChange = order.changes }
         isCached = false
@@ -57,20 +57,24 @@ struct PageCacheState {
     }
 
     /// Reserves the ranges to prefill after a read of `count` bytes.
-    mutating func planPrefill(around offset: UInt64, count: Int, size: UInt64) -> [Range<UInt64>] {
+    package mutating func planPrefill(around offset: UInt64, count: Int, size: UInt64) -> [Range<
+        UInt64
+    >] {
         guard size > offset, !planned.contains(where: { $0.contains(offset) }) else { return [] }
         let ranges = scatter.surroundings(of: offset, size: size)
         guard ranges.reduce(0, { $0 + $1.count }) > count else { return [] }
         planned += ranges
         return ranges
     }
-    mutating func endPlan(_ ranges: [Range<UInt64>]) { planned.removeAll(where: ranges.contains) }
-    mutating func beginPrefill() {
+    package mutating func endPlan(_ ranges: [Range<UInt64>]) {
+        planned.removeAll(where: ranges.contains)
+    }
+    package mutating func beginPrefill() {
         prefills += 1
         markCached()
     }
     /// Returns false if the prefill may have stored outdated pages, which need an invalidation.
-    mutating func endPrefill() -> Bool {
+    package mutating func endPrefill() -> Bool {
         prefills -= 1
         defer { if prefills == 0 { hasStalePrefill = false } }
         guard hasStalePrefill || !isCached else { return true }
@@ -80,7 +84,7 @@ struct PageCacheState {
 }
 
 /// The files whose invalidations are due.
-final class InvalidationQueue: Sendable {
+package final class InvalidationQueue: Sendable {
     private struct State {
         var nodes: ArraySlice<OpenInode> = []
         var queued: Set<ObjectIdentifier> = []
@@ -92,20 +96,20 @@ final class InvalidationQueue: Sendable {
     private let state = Monitor(State())
 
     /// Whether a mount consumes the queue.
-    var isFollowed: Bool { state.withLock { $0.isFollowed } }
+    package var isFollowed: Bool { state.withLock { $0.isFollowed } }
 
-    func follow() { state.withLock { $0.isFollowed = true } }
+    package func follow() { state.withLock { $0.isFollowed = true } }
 
     /// When the last complete check of all files in the kernel's cache began.
-    var checkedAt: Instant { state.withLock { $0.checkedAt } }
+    package var checkedAt: Instant { state.withLock { $0.checkedAt } }
     func noteCheck(at time: Instant) { state.withLock { $0.checkedAt = time } }
 
     /// When the leader last announced a lost writer (`AbandonedFileCheck`).
-    var writerLostAt: Instant { state.withLock { $0.writerLostAt } }
+    package var writerLostAt: Instant { state.withLock { $0.writerLostAt } }
     func noteLostWriter() { state.withLock { $0.writerLostAt = BootClock.now() } }
 
     /// Requests the invalidation of a file's changes so far. Returns the number of the last one.
-    @discardableResult func request(_ node: OpenInode) -> UInt64 {
+    @discardableResult package func request(_ node: OpenInode) -> UInt64 {
         let (change, isDue) = node.state.withLock { state in
             state.pages.order.request()
             return (state.pages.order.changes, state.pages.order.isDue)
@@ -113,7 +117,7 @@ final class InvalidationQueue: Sendable {
         if isDue { add(node) }
         return change
     }
-    func add(_ node: OpenInode) {
+    package func add(_ node: OpenInode) {
         state.update { state in
             guard state.isFollowed, state.queued.insert(ObjectIdentifier(node)).inserted else {
                 return
@@ -122,7 +126,7 @@ final class InvalidationQueue: Sendable {
         }
     }
     /// Waits for the next file. Returns nil after `close`.
-    func next() -> OpenInode? {
+    package func next() -> OpenInode? {
         follow()
         return state.wait { state -> OpenInode?? in
             if state.isClosed { return .some(nil) }
@@ -135,7 +139,7 @@ final class InvalidationQueue: Sendable {
 
     /// Has the changes of these files invalidated. Returns false if that stalls: a page can be
     /// locked by a read from a silent server, or by a call that waits for the caller.
-    @discardableResult func finish(_ nodes: [OpenInode]) -> Bool {
+    @discardableResult package func finish(_ nodes: [OpenInode]) -> Bool {
         guard isFollowed else { return true }
         let end = BootClock.now() + Limits.lockPark
         return zip(nodes, nodes.map { request($0) }).allSatisfy { node, change in
@@ -145,5 +149,5 @@ final class InvalidationQueue: Sendable {
         }
     }
 
-    func close() { state.update { $0.isClosed = true } }
+    package func close() { state.update { $0.isClosed = true } }
 }

@@ -2,12 +2,12 @@
 // bounds both.
 
 import Base
-import Caching
+import ClientPure
 import Platform
 import Synchronization
 
 /// Applies the `ReadAheadBudget` to the open files and to the block cache.
-final class ReadAheadMemory: Sendable {
+package final class ReadAheadMemory: Sendable {
     private struct Holder { weak var node: OpenInode? }
     private struct State {
         var budget: ReadAheadBudget
@@ -48,7 +48,7 @@ final class ReadAheadMemory: Sendable {
     }
 
     /// Returns the new share of the prefetched files, which now take `outstanding` bytes.
-    func resizeFileShare(to wanted: UInt64, outstanding: UInt64) -> UInt64 {
+    package func resizeFileShare(to wanted: UInt64, outstanding: UInt64) -> UInt64 {
         defer { resizeCache() }
         let now = BootClock.now()
         return state.withLock { state in

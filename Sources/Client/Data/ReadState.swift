@@ -1,9 +1,8 @@
 // The read requests of one open file that are in flight, or answered but not yet consumed.
 
 import Base
-import Caching
+import ClientPure
 import Platform
-import Wire
 
 /// One read request for consecutive blocks of a file.
 struct Fetch {
@@ -62,7 +61,7 @@ struct Fetch {
 }
 
 /// The fetches of one file.
-struct ReadState {
+package struct ReadState {
     /// Unconsumed replies are evicted if there are more than this many, and they also exceed
     /// `keptBytes` plus the windows of the file's extended streams.
     private static let keptFetches = 64
@@ -203,7 +202,7 @@ struct ReadState {
         }
     }
 
-    mutating func poisonAll() {
+    package mutating func poisonAll() {
         replicas.invalidate()
         for index in fetches.indices { fetches[index].poisoned = .max }
     }

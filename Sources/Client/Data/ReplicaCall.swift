@@ -1,16 +1,24 @@
-// Synchronous requests to chunk servers, and the rules for failover that their replies trigger.
+// Synchronous requests to chunk servers.
 
-import Base
-import Caching
+package import Base
+package import ClientPure
+package import ClientSessions
 import Platform
-import Transport
-import Wire
+package import Wire
 
-struct ReplicaCall {
+package struct ReplicaCall {
     let frame: Frame
     let location: DiskLocation
-    var isMeasured = true
-    var fallback: ConnectionPool.Fallback?
+    let isMeasured: Bool
+    let fallback: ConnectionPool.Fallback?
+
+    package init(
+        _ frame: Frame, to location: DiskLocation, isMeasured: Bool = true,
+        fallback: ConnectionPool.Fallback? = nil
+    ) {
+        (self.frame, self.location) = (frame, location)
+        (self.isMeasured, self.fallback) = (isMeasured, fallback)
+    }
 }
 
 extension ConnectionPool {
@@ -36,7 +44,7 @@ extension ConnectionPool {
     }
 
     /// Like `call`, for requests that a `WriteReply` answers. A failed call yields nil.
-    func write(
+    package func write(
         _ calls: [ReplicaCall],
         _ timeouts: RequestTimeouts = .init(
             silence: Limits.requestTimeout, reply: Limits.requestTimeout),
@@ -45,36 +53,6 @@ extension ConnectionPool {
         try call(calls, for: .writing, timeouts, deadline).map {
             $0.first.flatMap { try? WriteReply($0) }
         }
-    }
-}
-
-enum ReplicaAnswer<Content> {
-    case content(Content)
-    /// A checksum is wrong, on disk or in transit.
-    case damaged
-    /// The file has changed, or the session has ended. No other replica can help.
-    case outdated, fenced
-    /// The server did not reply, or cannot serve the set now.
-    case unavailable
-
-    /// Classifies a reply, and marks a silent or damaged disk as suspect. `decode` returns nil if
-    /// the data is damaged.
-    init(
-        _ frames: [Frame], from disk: DiskID, for chunk: ChunkID, _ session: ClientSession,
-        _ routes: SetRoutes, decode: ([ReadReply]) -> Content?
-    ) {
-        let replies = frames.compactMap { try? ReadReply($0) }
-        let status = replies.count == frames.count ? replies.last?.status : nil
-        session.apply(status, to: [chunk])
-        switch status {
-        case .done: self = decode(replies).map { .content($0) } ?? .damaged
-        case .damaged: self = .damaged
-        case .outdated: self = .outdated
-        case .fenced: self = .fenced
-        default: self = .unavailable
-        }
-        let isSuspect = if case .damaged = self { true } else { status == nil }
-        routes.suspect(disk, isSuspect)
     }
 }
 

@@ -1,12 +1,14 @@
 // Sends this client's reports to the leader and holds the latest space reservation (K18).
 
 import Base
-import Caching
+package import ClientMetadata
+import ClientPure
+package import ClientSessions
 import Logging
 import Platform
 import Wire
 
-final class Reporter: Sendable {
+package final class Reporter: Sendable {
     private struct State {
         var reservedBytes: UInt64 = 0
         var excludedDisks: Set<DiskID> = []
@@ -27,21 +29,21 @@ final class Reporter: Sendable {
     private let state = Monitor(State())
     private let ending = Cancellation()
 
-    init(metadata: MetadataClient, data: DataPath, connector: any ServerConnector) {
+    package init(metadata: MetadataClient, data: DataPath, connector: any ServerConnector) {
         self.metadata = metadata
         self.data = data
         self.connector = connector
     }
 
     /// Requests a reservation, because a file in a delegated directory is being written.
-    func demandSpace() {
+    package func demandSpace() {
         let now = BootClock.now()
         let wasIdle = state.withLock { exchange(&$0.demandEnd, with: now + Self.demandTime) <= now }
         if wasIdle { state.update { $0.isWoken = true } }
     }
 
     /// Whether the reservation covers all buffered data and the disks that this file is written to.
-    func covers(_ node: OpenInode) -> Bool {
+    package func covers(_ node: OpenInode) -> Bool {
         let reservation = state.withLock { $0 }
         guard BootClock.now() < reservation.expiry, data.budget.used <= reservation.reservedBytes
         else {
@@ -56,7 +58,7 @@ final class Reporter: Sendable {
     }
 
     /// Reports until `close`. Runs on its own thread.
-    func run() {
+    package func run() {
         var last = ClientReport()
         var lastSession = SessionID.none
         var refreshedAt = Instant.zero
@@ -70,7 +72,7 @@ final class Reporter: Sendable {
                     || now - refreshedAt >= Self.idleInterval
                 (last, lastSession) = (report, session.id)
                 if isDue { refreshedAt = now }
-                report.wantsSets = isDue && metadata.delegations.isEnabled
+                report.wantsSets = isDue && metadata.hasJournal
                 if isDue || report.wantedBytes > 0 || !report.blockedSets.isEmpty {
                     send(report, session)
                 }
@@ -87,11 +89,11 @@ final class Reporter: Sendable {
         guard data.routes.numbers({ $0.isFull }) else { return }
         let deadline = Deadline(at: BootClock.now() + Self.interval, cancellation: ending)
         // After a failure, the next round tries again.
-        guard (try? metadata.delegations.confirm(deadline)) != nil else { return }
+        guard (try? metadata.commitJournal(.all, deadline)) != nil else { return }
         data.routes.numbers { $0.forgetOldest() }
     }
 
-    func close() {
+    package func close() {
         ending.cancel()
         state.update { $0.isWoken = true }
     }
@@ -116,10 +118,7 @@ final class Reporter: Sendable {
         let expiry = BootClock.now() + SpaceReservation.term
         do throws(FileError) {
             let deadline = Deadline(at: expiry, cancellation: ending)
-            let reply = try metadata.query(.report(report), session: session, deadline)
-            guard case .spaceReserved(let reservation) = reply else { throw .io }
-            data.routes.learn(reservation.sets)
-            metadata.delegations.placeNewFiles(in: reservation.sets.map(\.configuration.set))
+            let reservation = try metadata.report(report, in: session, deadline)
             state.withLock { state in
                 state.reservedBytes = reservation.bytes
                 state.excludedDisks = Set(reservation.excludedDisks)

@@ -1,9 +1,9 @@
 // Decides whether a write that found a disk full waits for the purge of deleted files (V16).
 
 import Base
+import ClientSessions
 import Platform
 import Synchronization
-import Wire
 
 final class SpaceWait: Sendable {
     /// The first and the last refusal since a set last had space.
@@ -35,8 +35,7 @@ final class SpaceWait: Sendable {
     private func patience(_ masters: MasterSession) -> Interval {
         var (patience, expiry) = answer.withLock { $0 }
         guard BootClock.now() >= expiry else { return patience }
-        let reply = try? masters.sendQuery(.volume(.spaceWait), Deadline(Limits.requestTimeout))
-        if case .volume(.spaceWait(let seconds)) = reply { patience = .seconds(Int64(seconds)) }
+        patience = (try? masters.ask(.spaceWait(), Deadline(Limits.requestTimeout))) ?? patience
         expiry = BootClock.now() + Self.answerTerm
         answer.withLock { $0 = (patience, expiry) }
         return patience

@@ -1,11 +1,12 @@
 // The limit on buffered writes.
 
 import Base
+import ClientSessions
 import Platform
 import Synchronization
 
 /// Bounds the bytes that are written but not settled (S10).
-final class WriteBudget: Sendable {
+package final class WriteBudget: Sendable {
     /// A file with fewer buffered bytes may always write, even if the budget is exhausted.
     private static let fileMinimum = 1 << 20
 
@@ -26,8 +27,8 @@ final class WriteBudget: Sendable {
     private let state: Monitor<State>
     private let hasFailed = Atomic<Bool>(false)
     /// Whether any write has been lost.
-    var hasLosses: Bool { hasFailed.load(ordering: .relaxed) }
-    func noteLoss() { hasFailed.store(true, ordering: .relaxed) }
+    package var hasLosses: Bool { hasFailed.load(ordering: .relaxed) }
+    package func noteLoss() { hasFailed.store(true, ordering: .relaxed) }
 
     init(_ pool: Pool, client: UInt64) {
         (bound, state, self.client) = (pool.bound, pool.state, client)
@@ -35,7 +36,7 @@ final class WriteBudget: Sendable {
     }
 
     /// Returns this client's bytes to the pool, including those of writes that get no reply now.
-    func close() {
+    package func close() {
         state.update { $0.used -= $0.files.removeValue(forKey: client)?.values.reduce(0, +) ?? 0 }
     }
 

@@ -6,14 +6,15 @@
 //     therefore never waits for a call that is waiting for the lease.
 //  2. A call leaves the gate before it waits for other files, which can be in any volume (V32).
 
-import Base
-import Caching
+package import Base
+import ClientMetadata
+import ClientPure
+package import ClientSessions
 import Platform
-import Wire
 
-final class WriteGate: Sendable {
+package final class WriteGate: Sendable {
     /// How far a call can extend a file.
-    enum Growth {
+    package enum Growth {
         case upTo(UInt64)
         case by(UInt64)
 
@@ -29,29 +30,27 @@ final class WriteGate: Sendable {
         }
     }
     /// A call's exclusive right to write or truncate a file, until `end`.
-    struct Turn {
+    package struct Turn {
         fileprivate let node: OpenInode
-        fileprivate let pass: WriteLeases.Pass
+        fileprivate let pass: WritePass
         fileprivate let size: UInt64
 
-        var precedesDrain: Bool { pass.precedesDrain }
+        package var precedesDrain: Bool { pass.precedesDrain }
     }
 
     private let metadata: MetadataClient
-    private let routes: SetRoutes
     private let layers: Layers
-    private var leases: WriteLeases { metadata.writeLeases }
+    private var grants: Grants { metadata.grants }
 
-    init(metadata: MetadataClient, routes: SetRoutes, layers: Layers) {
+    init(metadata: MetadataClient, layers: Layers) {
         self.metadata = metadata
-        self.routes = routes
         self.layers = layers
     }
 
     /// Passes the gate and calls `beginWrite`. A truncation needs no thaw, because the masters
     /// perform it if one is due. If the call `writes` data, a thaw also allocates the chunk of its
     /// last byte. Errors: quota, readOnly, stale, interrupted, timedOut.
-    func begin(
+    package func begin(
         _ node: OpenInode, _ growth: Growth, thaws: Bool = true, writes: Bool = false,
         _ deadline: Deadline
     ) throws(FileError) -> Turn {
@@ -67,7 +66,7 @@ final class WriteGate: Sendable {
                 }
                 try node.beginWrite(deadline)
             } catch {
-                leases.leave(pass, unused: pass.bytes)
+                grants.leave(pass, unused: pass.bytes)
                 throw error
             }
             let size = pass.volume == .none ? known : node.state.withLock { $0.size }
@@ -80,7 +79,7 @@ final class WriteGate: Sendable {
 
     /// Like `begin`, for a call that may have to wait for other files. `prepare` runs in each turn,
     /// and returns whether it must. `wait` then runs once, between two turns.
-    func beginOrdered(
+    package func beginOrdered(
         _ node: OpenInode, _ growth: Growth, thaws: Bool = true, writes: Bool = false,
         _ deadline: Deadline, prepare: () throws(FileError) -> Bool,
         wait: () throws(FileError) -> Void
@@ -101,48 +100,49 @@ final class WriteGate: Sendable {
         }
     }
 
-    func end(_ turn: Turn) {
+    package func end(_ turn: Turn) {
         let (pass, before) = (turn.pass, turn.size)
         let size = pass.volume == .none ? before : turn.node.state.withLock { $0.size }
         turn.node.endWrite()
-        leases.leave(pass, unused: pass.bytes - min(pass.bytes, size - min(size, before)))
+        grants.leave(pass, unused: pass.bytes - min(pass.bytes, size - min(size, before)))
     }
 
     /// Runs the truncation of a file that is not open. `file` runs outside the gate, and `body`
     /// receives the size that it has found.
-    func truncating<Value>(
+    package func truncating<Value>(
         to size: UInt64, _ deadline: Deadline, file: () throws(FileError) -> Attributes,
         _ body: (UInt64) throws(FileError) -> Value
     ) throws(FileError) -> Value {
         var removed: VolumeID?
         while true {
-            let epoch = leases.epoch
+            let epoch = grants.epoch
             let found = try file()
             if found.inode.isHistorical { throw .readOnly }
             let isOutside = found.kind != .file || found.volume == removed
             let label = VolumeLabel(volume: isOutside ? .none : found.volume, epoch: epoch)
-            let pass: WriteLeases.Pass?
+            let pass: WritePass?
             do throws(FileError) {
-                pass = try enter(label, Growth.upTo(size).bytes(from: found.size), deadline)
+                let bytes = Growth.upTo(size).bytes(from: found.size)
+                pass = try grants.enter(label, bytes: bytes, deadline)
             } catch {
                 guard error == .notFound else { throw error }
                 removed = found.volume
                 continue
             }
             guard let pass else { continue }
-            defer { leases.leave(pass) }
+            defer { grants.leave(pass) }
             return try body(found.size)
         }
     }
 
     /// Precedes each request that changes a file's chunks. It has work only after the end of a
     /// session, whose surviving writes need a new lease and may follow a barrier (K14).
-    func ensureWritable(_ node: OpenInode, _ deadline: Deadline) throws(FileError) {
+    package func ensureWritable(_ node: OpenInode, _ deadline: Deadline) throws(FileError) {
         while true {
             let label = node.state.withLock { $0.label }
             if label.volume == .none { return }
             do throws(FileError) {
-                return try thaw(node, for: try leases.hold(label.volume, deadline), deadline)
+                return try thaw(node, for: try grants.hold(label.volume, deadline), deadline)
             } catch {
                 guard error == .notFound else { throw error }
                 try relabel(node, label, isRemoved: true, deadline)
@@ -153,10 +153,10 @@ final class WriteGate: Sendable {
     /// Returns nil if the file has a new label.
     private func enter(
         _ label: VolumeLabel, of node: OpenInode, _ bytes: UInt64, _ deadline: Deadline
-    ) throws(FileError) -> WriteLeases.Pass? {
+    ) throws(FileError) -> WritePass? {
         var isRemoved = false
         do throws(FileError) {
-            if let pass = try enter(label, bytes, deadline) { return pass }
+            if let pass = try grants.enter(label, bytes: bytes, deadline) { return pass }
         } catch {
             guard error == .notFound else { throw error }
             isRemoved = true
@@ -164,19 +164,13 @@ final class WriteGate: Sendable {
         try relabel(node, label, isRemoved: isRemoved, deadline)
         return nil
     }
-    private func enter(_ label: VolumeLabel, _ bytes: UInt64, _ deadline: Deadline)
-        throws(FileError) -> WriteLeases.Pass?
-    {
-        try metadata.delegations.enterVolume(label, need: VolumeUsage(bytes: bytes), deadline)
-    }
 
     /// Replaces an outdated label (V9). An orphan can keep the label of a removed volume.
     private func relabel(
         _ node: OpenInode, _ old: VolumeLabel, isRemoved: Bool, _ deadline: Deadline
     ) throws(FileError) {
-        let epoch = leases.epoch
-        guard case .entry(let file) = try metadata.outcome(of: .attributes(node.inode), deadline)
-        else { throw .io }
+        let epoch = grants.epoch
+        let file = try metadata.ask(.attributes(node.inode), deadline)
         let volume = isRemoved && file.volume == old.volume ? .none : file.volume
         node.state.withLock {
             if $0.label == old { $0.relabel(VolumeLabel(volume: volume, epoch: epoch)) }
@@ -190,28 +184,24 @@ final class WriteGate: Sendable {
     ) throws(FileError) {
         let (stamp, session) = node.state.withLock { ($0.stamp, $0.session) }
         guard stamp < barrier else { return }
-        do throws(FileError) {
-            try metadata.delegations.suspending(node.inode, deadline) {
-                () throws(FileError) -> (Void, Attributes?, Layout?) in
-                if let chunk,
-                    let new = try layers.addOverlay(to: node.inode, index: chunk, session, deadline)
-                {
-                    node.state.update {
-                        $0.adoptThaw(new.attributes, new.layout)
-                        $0.learn(unsurveyed: new.chain, of: chunk)
-                    }
-                    return ((), new.attributes, new.layout)
+        func request() throws(FileError) -> (Attributes, Layout)? {
+            if let chunk,
+                let new = try layers.addOverlay(to: node.inode, index: chunk, session, deadline)
+            {
+                node.state.update {
+                    $0.adoptThaw(new.attributes, new.layout)
+                    $0.learn(unsurveyed: new.chain, of: chunk)
                 }
-                let change = Change.volume(.thaw(node.inode))
-                let outcome = try metadata.change(change, session: session, deadline)
-                guard case .opened(let attributes, let layout) = outcome else { throw .io }
-                routes.learn(layout.sets)
-                node.state.update { $0.adoptThaw(attributes, layout) }
-                return ((), attributes, layout)
+                return (new.attributes, new.layout)
             }
-        } catch {
-            // Nothing is sent before the file has resumed and passed `ensureWritable`.
-            guard error == .io, session.isDead else { throw error }
+            let outcome = try metadata.change(.volume(.thaw(node.inode)), in: session, deadline)
+            guard case .opened(let attributes, let layout) = outcome else { throw .io }
+            node.state.update { $0.adoptThaw(attributes, layout) }
+            return (attributes, layout)
+        }
+        // After the end of the session, nothing is sent before the file passes `ensureWritable`.
+        try session.unlessEnded { () throws(FileError) in
+            try grants.changeAtMasters(node.inode, deadline, request)
         }
     }
 }

@@ -25,7 +25,9 @@
 //     of earlier queues, so a server never takes a new write for a duplicate (C15).
 
 import Base
-import Caching
+import ClientMetadata
+import ClientPure
+import ClientSessions
 import Logging
 import Platform
 import Transport
@@ -44,7 +46,7 @@ struct WriteJob: Sendable {
     var fill: OverlayWrite.Fill?
 }
 
-final class WriteQueues: Sendable {
+package final class WriteQueues: Sendable {
     private struct Key: Hashable, Sendable {
         let session: SessionID
         let set: SetID
@@ -375,7 +377,7 @@ final class WriteQueues: Sendable {
     }
 
     /// Resends requests when they are due, until `close`. Runs on its own thread.
-    func runRetries() {
+    package func runRetries() {
         enum Step {
             case closed, recheck
             case due([Request])
@@ -469,7 +471,7 @@ final class WriteQueues: Sendable {
     }
 
     /// Ends `runRetries`; what waits is dropped.
-    func close() {
+    package func close() {
         ending.cancel()
         defer { fillThread.close() }
         state.update { state in

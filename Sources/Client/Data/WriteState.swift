@@ -1,15 +1,15 @@
 // The state of the writes to one open file, apart from the bytes in its `WriteBuffer`.
 
-import Base
+package import Base
 import Blocks
-import Caching
-import Wire
+import ClientPure
+package import ClientSessions
 
-struct WriteState {
+package struct WriteState {
     private(set) var probe = CompressionProbe()
     private(set) var tail = FileTail()
     /// When the file was last known to have no stale data beyond its end (K21).
-    private(set) var tailCheckedAt: Instant?
+    package private(set) var tailCheckedAt: Instant?
     /// Existing content was replaced by zeros.
     private var isPunched = false
     /// The mtime was set explicitly after the last write.
@@ -24,7 +24,7 @@ struct WriteState {
     /// The number of errors that some handle has reported. A new handle reports the rest (K6).
     private(set) var reportedFailures: UInt64 = 0
     /// A call is writing or truncating.
-    private(set) var isWriting = false
+    package private(set) var isWriting = false
     /// A call is committing the size and mtime.
     private var isExtending = false
     /// The file is in the `FlushList`.
@@ -50,10 +50,10 @@ struct WriteState {
     mutating func noteCommit(_ end: FileEnd) { lastEnd = end }
     mutating func noteTruncation() { tail = FileTail() }
     mutating func noteLoss() { (tail, tailCheckedAt) = (FileTail(), nil) }
-    mutating func noteTailChecked(at time: Instant) { tailCheckedAt = time }
-    mutating func notePunch() { isPunched = true }
-    mutating func noteEmptied() { isEmptied = true }
-    mutating func noteTime(isExplicit: Bool) { isDated = isExplicit }
+    package mutating func noteTailChecked(at time: Instant) { tailCheckedAt = time }
+    package mutating func notePunch() { isPunched = true }
+    package mutating func noteEmptied() { isEmptied = true }
+    package mutating func noteTime(isExplicit: Bool) { isDated = isExplicit }
     mutating func noteReplaced(_ time: Timestamp) { replacedTime = time }
     mutating func noteReported(_ failures: UInt64) { reportedFailures = failures }
 
@@ -68,26 +68,26 @@ struct WriteState {
 }
 
 /// The references to one open file.
-struct HandleCounts {
+package struct HandleCounts {
     /// Handles, and calls that use the file without one.
-    private(set) var users = 0
+    package private(set) var users = 0
     /// Handles that may write.
-    private(set) var writers = 0
+    package private(set) var writers = 0
     /// Handles through which the kernel can map the file and dirty its pages.
-    private(set) var mappers = 0
+    package private(set) var mappers = 0
     /// Opens that the leader counts.
-    private(set) var opens = 0
+    package private(set) var opens = 0
     /// The file has been open outside a delegation, where other clients can change it.
-    private(set) var isShared = false
+    package private(set) var isShared = false
 
     mutating func retain() { users += 1 }
     mutating func release() { users -= 1 }
     /// Counts a handle in or out, if it may write.
-    mutating func countWriter(_ options: OpenOptions, by delta: Int) {
+    package mutating func countWriter(_ options: OpenOptions, by delta: Int) {
         if options.write { writers += delta }
         if options.write, options.read { mappers += delta }
     }
-    mutating func countOpen() { (opens, isShared) = (opens + 1, true) }
+    package mutating func countOpen() { (opens, isShared) = (opens + 1, true) }
     /// Returns the number of opens, and resets it.
     @discardableResult mutating func takeOpens() -> Int { exchange(&opens, with: 0) }
 }

@@ -4,7 +4,9 @@
 // One query covers all files. A client sends it only while it opens files or has cached ones open.
 
 import Base
-import Caching
+import ClientData
+import ClientPure
+import ClientSessions
 import Logging
 import Platform
 import Wire
@@ -22,13 +24,12 @@ final class AbandonedFileCheck: Sendable {
 
     private let masters: MasterSession
     private let data: DataPath
-    private let table: OpenTable
     private let prefetcher: FilePrefetcher
     private let state = Monitor(State())
+    private var table: OpenTable { data.table }
 
-    init(masters: MasterSession, data: DataPath, table: OpenTable, prefetcher: FilePrefetcher) {
-        self.prefetcher = prefetcher
-        (self.masters, self.data, self.table) = (masters, data, table)
+    init(masters: MasterSession, data: DataPath, prefetcher: FilePrefetcher) {
+        (self.masters, self.data, self.prefetcher) = (masters, data, prefetcher)
     }
 
     var hasRun: Bool { state.withLock { $0.attempt != nil } }
@@ -61,9 +62,7 @@ final class AbandonedFileCheck: Sendable {
         // The session may have ended in a restore, which can revert the content of files.
         if let previous = last.attempt, previous.session != session.id { discardAll() }
         do throws(FileError) {
-            let query = MetadataQuery.abandoned(since: last.fenceVersion)
-            let reply = try masters.sendQuery(query, session: session, deadline)
-            guard case .abandoned(let files) = reply else { throw .io }
+            let files = try masters.ask(.abandoned(since: last.fenceVersion), in: session, deadline)
             if !files.isComplete || last.hasSeenOldMasters { discardAll() }
             if !files.inodes.isEmpty { discard(files.inodes) }
             new.fenceVersion = files.fenceVersion

@@ -5,10 +5,13 @@
 // them.
 
 package import Base
-import Caching
+package import ClientData
+import ClientMetadata
+import ClientPure
+package import ClientSessions
 import Platform
 
-extension FileSystem {
+extension FileEditor {
     /// The limit for one call, so that the caller can be killed between calls.
     private static let most: UInt64 = 64 << 20
     private static let piece = 1 << 20
@@ -95,7 +98,9 @@ extension FileSystem {
         let bytes = [UInt8](unsafeUninitializedCapacity: Int(min(count, next))) { buffer, filled in
             do throws(FileError) {
                 let room = UnsafeMutableRawBufferPointer(buffer)
-                filled = try read(source, at: offset, into: room, cancellation)
+                if locks.hasLost(source.id) { throw .io }
+                filled = try data.reader.read(
+                    source, at: offset, into: room, isDirect: false, deadline(cancellation))
             } catch {
                 failure = error
             }

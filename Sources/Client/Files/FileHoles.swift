@@ -4,7 +4,9 @@
 // that may have holes; other files need no request.
 
 package import Base
-import Caching
+package import ClientData
+import ClientPure
+package import ClientSessions
 import Logging
 import Platform
 import Synchronization

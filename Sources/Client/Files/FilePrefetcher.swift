@@ -8,16 +8,13 @@
 //     expires, which limits the rate of useless fetches.
 
 import Base
-import Caching
+import ClientData
+import ClientMetadata
+import ClientPure
+import ClientSessions
 import Platform
 
-/// The metadata from which an `OpenInode` is made.
-struct FileVersion {
-    let attributes: Attributes
-    let layout: Layout
-    let session: ClientSession
-    let epoch: Int
-
+extension FileVersion {
     /// The locations of sets do not matter, because `SetRoutes` has them.
     fileprivate func matches(_ other: FileVersion) -> Bool {
         var layout = layout
@@ -52,14 +49,13 @@ final class FilePrefetcher: Sendable {
 
     private let metadata: MetadataClient
     private let data: DataPath
-    private let table: OpenTable
+    private let namespace: Namespace
     private let predictor = Monitor(WalkPredictor(), rank: .walks)
     private let state = Monitor(State(), rank: .inode)
+    private var table: OpenTable { data.table }
 
-    init(metadata: MetadataClient, data: DataPath, table: OpenTable) {
-        self.metadata = metadata
-        self.data = data
-        self.table = table
+    init(namespace: Namespace, metadata: MetadataClient, data: DataPath) {
+        (self.namespace, self.metadata, self.data) = (namespace, metadata, data)
     }
 
     // MARK: Prediction
@@ -70,36 +66,13 @@ final class FilePrefetcher: Sendable {
 
     /// Records an open, and returns the files that are likely to follow it.
     func predict(after inode: InodeID, isCached: Bool) -> [InodeID] {
-        let home =
-            inode.isHistorical
-            ? metadata.snapshots.peek(at: inode) { $0.home(of: inode) }
-            : metadata.leases.home(of: inode) ?? metadata.delegations.home(of: inode)
-        guard let home else { return [] }
+        guard let home = namespace.cachedDirectory(of: inode) else { return [] }
         let now = BootClock.now()
         return predictor.withLock {
-            $0.noteOpen(WalkPosition(inode, in: home), isCached: isCached, now: now, entries)
+            $0.noteOpen(
+                WalkPosition(inode, in: home), isCached: isCached, now: now, namespace.cachedEntries
+            )
         }
-    }
-
-    private func entries(of directory: InodeID) -> [DirectoryEntry]? {
-        if directory.isHistorical {
-            return metadata.snapshots.peek(at: directory) { $0.entries(of: directory) }
-        }
-        var entries: [DirectoryEntry] = []
-        func page(of names: inout some KnownNames, now: Instant)
-            -> Result<(entries: [DirectoryEntry], atEnd: Bool), FileError>?
-        {
-            names.readDirectory(
-                directory, after: entries.last?.cookie ?? 0, limit: .max, withAttributes: true,
-                now: now)
-        }
-        while entries.count <= Limits.heldNames,
-            let next = (try? metadata.leases.ask(page)) ?? (try? metadata.delegations.ask(page))
-        {
-            entries += next.entries
-            if next.atEnd { return entries }
-        }
-        return nil
     }
 
     // MARK: Fetching
@@ -107,14 +80,13 @@ final class FilePrefetcher: Sendable {
     /// Starts to fetch the small files among these whose metadata is cached.
     func fetch(_ inodes: [InodeID]) {
         guard !inodes.isEmpty, let session = metadata.masters.liveSession else { return }
-        let (epoch, expiry) = (metadata.writeLeases.epoch, BootClock.now() + Self.lifetime)
+        let expiry = BootClock.now() + Self.lifetime
         let wanted = inodes.compactMap { inode -> File? in
-            guard let (attributes, layout) = place(of: inode), attributes.kind == .file,
-                (1...Self.largestFile).contains(attributes.size)
+            guard let version = namespace.cachedFile(inode, in: session),
+                version.attributes.kind == .file,
+                (1...Self.largestFile).contains(version.attributes.size)
             else { return nil }
-            let version = FileVersion(
-                attributes: attributes, layout: layout, session: session, epoch: epoch)
-            let node = makeNode(version)
+            let node = OpenInode(version, data: data)
             return isKeptByKernel(node) ? nil : File(version: version, node: node, expiry: expiry)
         }
         // An open that this check misses finds the file in `state`, and removes it.
@@ -129,17 +101,8 @@ final class FilePrefetcher: Sendable {
     private func isKeptByKernel(_ node: OpenInode) -> Bool {
         var pages = table.retention(of: node.inode, in: node.state.withLock { $0 })
         guard pages.hasPages else { return false }
-        if metadata.delegations.isAlone(node.inode) { pages.markExclusive() }
+        if metadata.grants.holds(.delegationSinceCreation, on: node.inode) { pages.markExclusive() }
         return pages.trust != .outdated && pages.trust != .diverged
-    }
-
-    private func place(of inode: InodeID) -> (Attributes, Layout)? {
-        if inode.isHistorical {
-            return metadata.snapshots.peek(at: inode) { $0.entry(of: inode) }
-                .map { ($0.attributes, $0.layout) }
-        }
-        return (try? metadata.leases.ask { $0.place(of: inode, now: $1) })
-            ?? (try? metadata.delegations.ask { $0.place(of: inode, now: $1) })
     }
 
     /// Adds the new files that fit, and returns them.
@@ -164,20 +127,10 @@ final class FilePrefetcher: Sendable {
     func node(for version: FileVersion) -> OpenInode {
         guard let file = state.withLock({ $0.remove(version.attributes.inode) }),
             file.version.matches(version)
-        else { return makeNode(version) }
+        else { return OpenInode(version, data: data) }
         let now = BootClock.now()
         file.node.state.withLock { $0.validity.renew(at: now) }
         return file.node
-    }
-
-    private func makeNode(_ version: FileVersion) -> OpenInode {
-        let (inode, layout) = (version.attributes.inode, version.layout)
-        let node = OpenInode(
-            version.attributes, layout, session: version.session, epoch: version.epoch, data: data)
-        if let chain = metadata.snapshots.peek(at: inode, { $0.entry(of: inode) })?.presumedChain {
-            node.state.withLock { $0.learn(chain, layout, of: 0, version: $0.map.layers.version) }
-        }
-        return node
     }
 
     /// Some files may have changed although their attributes have not (K11).
@@ -199,6 +152,5 @@ final class FilePrefetcher: Sendable {
             predictor.noteUnused(Set(unused), now: now)
             predictor.trim(now: now)
         }
-        metadata.snapshots.trim(now: now)
     }
 }

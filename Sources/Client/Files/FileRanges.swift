@@ -1,11 +1,13 @@
 // fallocate: reserving and zeroing ranges of a file.
 
 package import Base
-import Caching
+package import ClientData
+import ClientMetadata
+package import ClientSessions
 import Platform
 import Wire
 
-extension FileSystem {
+extension FileEditor {
     private static let zeros = [UInt8](repeating: 0, count: 1 << 20)
 
     /// Zeroes a range, or checks that the cell has space for it. Extends the file to cover the
@@ -26,7 +28,9 @@ extension FileSystem {
         } else {
             let size = file.node.state.withLock { $0.size }
             let new = range.clamped(to: min(size, range.upperBound)..<range.upperBound).count
-            if new > 0, try statistics(cancellation).free < UInt64(new) { throw .noSpace }
+            if new > 0, try metadata.ask(.statistics(), deadline(cancellation)).free < UInt64(new) {
+                throw .noSpace
+            }
         }
         if !keepsSize { try lengthen(file, to: range.upperBound, deadline(cancellation)) }
     }

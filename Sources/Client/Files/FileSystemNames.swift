@@ -1,12 +1,12 @@
-// Operations on names and attributes. Each is served from a delegated or cached directory, or takes
-// one request to the leader.
+// Operations on names and attributes. `Namespace` answers them; this file adds the buffered writes
+// of open files, and orders changes of names after the content that they concern.
 
 package import Base
-import Caching
-import FileTree
+import ClientData
+import ClientMetadata
+import ClientPure
+package import ClientSessions
 import Platform
-import Synchronization
-import Wire
 
 extension FileSystem {
     /// Applies this client's writes and access times to the reply to a request that began at
@@ -17,57 +17,13 @@ extension FileSystem {
         accesses.overlaid(table.shown(reply, since: mark, isOwn: isOwn))
     }
 
-    /// Makes a change locally or at the masters.
-    func change(_ change: Change, _ deadline: Deadline) throws(FileError) -> Outcome {
-        try self.change(change, deadline) { () throws(FileError) in
-            try askFor(change, deadline)
-        } use: { outcome, _ in
-            outcome
-        }
-    }
-    /// Makes a change locally, or else calls `ask`. `use` receives the outcome and whether it is
-    /// local.
-    func change<Value>(
-        _ change: Change, _ deadline: Deadline, ask: () throws(FileError) -> Outcome,
-        use: (Outcome, Bool) throws(FileError) -> Value
-    ) throws(FileError) -> Value {
-        if let outcome = try delegator.make(change, deadline) { return try use(outcome, true) }
-        return try delegations.remotely(deadline) { () throws(FileError) in
-            if let outcome = try delegations.make(change, deadline) {
-                return try use(outcome, true)
-            }
-            // An open file must survive the loss of its last name (K13).
-            for inode in delegations.openFiles(touchedBy: change) {
-                try directoryReleaser.registerOpen(inode, deadline)
-            }
-            return try use(ask(), false)
-        }
-    }
-    private func askFor(_ change: Change, _ deadline: Deadline) throws(FileError) -> Outcome {
-        guard let (held, session) = delegations.beginMakeDirectory(change) else {
-            return try metadata.change(change, deadline)
-        }
-        var outcome: Outcome?
-        defer { delegations.endMakeDirectory(outcome, session) }
-        do throws(FileError) {
-            let answer = try metadata.change(held, session: session, deadline)
-            outcome = answer
-            return answer
-        } catch {
-            // Retry in a new session, unless the change may have been executed.
-            guard error == .io, session.isDead else { throw error }
-            return try metadata.change(change, deadline)
-        }
+    private func overlaid(_ found: Found, _ mark: OpenTable.Mark) -> Attributes {
+        overlaid(found.attributes, mark, isOwn: found.source == .delegation)
     }
 
-    private func entry(_ outcome: Outcome, _ mark: OpenTable.Mark) throws(FileError) -> Attributes {
+    private func entry(_ outcome: Outcome) throws(FileError) -> Attributes {
         switch outcome {
-        case .entry(let attributes):
-            if attributes.kind == .directory { metadata.changedDirectories.update(attributes) }
-            return overlaid(attributes, mark)
-        case .created(let attributes, let layout), .opened(let attributes, let layout):
-            data.routes.learn(layout.sets)
-            return overlaid(attributes, mark)
+        case .entry(let attributes), .created(let attributes, _): overlaid(attributes, table.mark)
         default: throw .io
         }
     }
@@ -77,14 +33,6 @@ extension FileSystem {
     private func check(_ name: [UInt8]) throws(FileError) {
         if name.count > Limits.nameLength { throw .nameTooLong }
         if name.isEmpty { throw .notFound }
-    }
-
-    /// Answers a query about an inode from a delegated or a cached directory.
-    private func known<Value>(
-        about inode: InodeID, _ body: (FileTree) throws(FileError) -> Value
-    ) throws(FileError) -> Value? {
-        if let own = try delegations.ask(about: inode, body) { return own }
-        return try metadata.leases.ask(about: inode, body)
     }
 
     /// The attributes of a directory entry. Errors: notFound, notDirectory.
@@ -107,124 +55,22 @@ extension FileSystem {
         _ parent: InodeID, _ name: [UInt8], _ cancellation: Cancellation? = nil
     ) throws(FileError) -> (attributes: Attributes, isCurrent: Bool) {
         try check(name)
-        if parent.isHistorical,
-            let entry = try metadata.snapshots.ask(
-                about: parent, deadline(cancellation), { $0.entry(named: name, in: parent) })
-        {
-            return (entry.attributes, true)
-        }
-        do throws(FileError) {
-            return try table.querying { (mark) throws(FileError) in
-                try lookupEntry(parent, name, mark, deadline(cancellation))
-            }
-        } catch {
-            // The masters have answered unless the directory is cached.
-            guard error == .notFound, let volume = cachedVolume(of: parent), volume != .none,
-                try metadata.snapshotDirectories.name(in: volume, deadline(cancellation)) == name
-            else { throw error }
-            let query = MetadataQuery.lookup(parent: parent, name: name)
-            return (
-                try entry(metadata.outcome(of: query, deadline(cancellation)), table.mark), true
-            )
+        return try table.querying { (mark) throws(FileError) in
+            let found = try namespace.lookup(parent, name, deadline(cancellation))
+            guard found.source != .foreignDelegation else { return (found.attributes, false) }
+            return (overlaid(found, mark), true)
         }
     }
 
     /// Whether a missing name can appear with a snapshot, although its directory does not change.
     package func mayNameSnapshots(_ name: [UInt8]) -> Bool {
-        metadata.snapshotDirectories.contains(name)
-    }
-
-    /// The volume of an inode in a delegated or cached directory.
-    func cachedVolume(of inode: InodeID) -> VolumeID? {
-        if let own = try? delegations.ask({ $0.attributes(of: inode, now: $1) }) {
-            return own.volume
-        }
-        return try? metadata.leases.ask(about: inode) { (part) throws(FileError) in
-            try part.attributes(of: inode).volume
-        }
-    }
-
-    private func lookupEntry(
-        _ parent: InodeID, _ name: [UInt8], _ mark: OpenTable.Mark, _ deadline: Deadline
-    ) throws(FileError) -> (attributes: Attributes, isCurrent: Bool) {
-        if let own = try delegations.ask({ $0.lookup(parent, name, now: $1) }) {
-            data.names.record(own, in: parent, name)
-            return (overlaid(own, mark, isOwn: true), true)
-        }
-        var result: Attributes?
-        defer { data.names.recordLookup(result, in: parent, name) }
-        let found = try lookupShared(parent, name, mark, deadline)
-        result = found.attributes
-        data.names.record(found.attributes, in: parent, name)
-        return found
-    }
-
-    private func lookupShared(
-        _ parent: InodeID, _ name: [UInt8], _ mark: OpenTable.Mark, _ deadline: Deadline
-    ) throws(FileError) -> (attributes: Attributes, isCurrent: Bool) {
-        if let known = try lookupCached(parent, name, mark) { return (known, true) }
-        if delegator.load(name, into: parent), let known = try lookupCached(parent, name, mark) {
-            return (known, true)
-        }
-        var first: MetadataReply?
-        if name != [0x2E, 0x2E] {
-            switch try delegator.lease(parent, for: .lookup(name), deadline) {
-            case .granted:
-                if let known = try lookupCached(parent, name, mark) { return (known, true) }
-            case .answered(let reply): first = reply
-            case .none: break
-            }
-        }
-        while true {
-            let reply: MetadataReply
-            if let answered = exchange(&first, with: nil) {
-                reply = answered
-            } else {
-                reply = try metadata.query(.lookup(parent: parent, name: name), deadline)
-            }
-            if case .delegated(let directory) = reply {
-                metadata.policy.withLock {
-                    $0.noteRecall(of: directory.inode, now: BootClock.now())
-                }
-                return (directory, false)
-            }
-            guard case .outcome(let outcome) = reply else { throw .io }
-            let found = try entry(outcome, mark)
-            if let amended = delegations.amended([found])[0] {
-                return (amended == found ? found : overlaid(amended, mark, isOwn: true), true)
-            }
-            try delegations.confirm(found.inode, deadline)
-        }
-    }
-
-    /// Resolves a name from delegations and leases. The name and its attributes may come from
-    /// different ones.
-    private func lookupCached(_ parent: InodeID, _ name: [UInt8], _ mark: OpenTable.Mark)
-        throws(FileError) -> Attributes?
-    {
-        guard name != [0x2E, 0x2E], delegations.inspect({ $0.lacks(name, in: parent) }) != true
-        else { return nil }
-        let child = try known(about: parent) { (part) throws(FileError) in
-            try part.lookup(parent, name).inode
-        }
-        guard let child else { return nil }
-        return try cachedAttributes(of: child, mark)
-    }
-    private func cachedAttributes(of inode: InodeID, _ mark: OpenTable.Mark) throws(FileError)
-        -> Attributes?
-    {
-        let own = try delegations.ask { $0.attributes(of: inode, now: $1) }
-        if let own { return overlaid(own, mark, isOwn: true) }
-        let known = try metadata.leases.ask(about: inode) { (part) throws(FileError) in
-            try part.attributes(of: inode)
-        }
-        return known.map { overlaid($0, mark) }
+        namespace.mayNameSnapshots(name)
     }
 
     /// The attributes that a shared directory had after a change of this client, if that was less
     /// than `maxAge` ago.
     package func attributesAfterChange(of directory: InodeID, maxAge: Interval) -> Attributes? {
-        metadata.changedDirectories.find(directory, maxAge: maxAge).map(accesses.overlaid)
+        namespace.attributesAfterChange(of: directory, maxAge: maxAge).map(accesses.overlaid)
     }
 
     /// The attributes, including the size and mtime of buffered writes. Errors: stale.
@@ -235,38 +81,16 @@ extension FileSystem {
     }
 
     func attributes(of inode: InodeID, _ deadline: Deadline) throws(FileError) -> Attributes {
-        if let entry = try metadata.snapshots.entry(of: inode, deadline) { return entry.attributes }
-        return try table.querying { (mark) throws(FileError) in
-            try attributes(of: inode, mark, deadline)
+        try table.querying { (mark) throws(FileError) in
+            overlaid(try namespace.attributes(of: inode, deadline), mark)
         }
     }
-    private func attributes(of inode: InodeID, _ mark: OpenTable.Mark, _ deadline: Deadline)
-        throws(FileError) -> Attributes
-    {
-        if let known = try cachedAttributes(of: inode, mark) { return known }
-        if case .granted = try delegator.lease(inode, for: .attributes, deadline),
-            let known = try cachedAttributes(of: inode, mark)
-        {
-            return known
-        }
-        return try entry(metadata.outcome(of: .attributes(inode), deadline), mark)
-    }
+
     /// The target of a symbolic link. Errors: invalid.
     package func readLink(
         _ inode: InodeID, _ cancellation: Cancellation? = nil
     ) throws(FileError) -> [UInt8] {
-        let known = try known(about: inode) { (part) throws(FileError) in
-            try part.readLink(inode)
-        }
-        if let known { return known }
-        if let entry = try metadata.snapshots.entry(of: inode, deadline(cancellation)),
-            entry.attributes.kind == .symlink
-        {
-            return entry.target
-        }
-        guard case .bytes(let target) = try metadata.query(.readLink(inode), deadline(cancellation))
-        else { throw .io }
-        return target
+        try namespace.readLink(inode, deadline(cancellation))
     }
 
     /// Makes a directory, an empty file or a special file. Errors: exists, notFound, noSpace.
@@ -284,7 +108,7 @@ extension FileSystem {
     private func create(_ creation: Creation, _ cancellation: Cancellation?) throws(FileError)
         -> Attributes
     {
-        let made = try entry(change(.create(creation), deadline(cancellation)), table.mark)
+        let made = try entry(namespace.change(.create(creation), deadline(cancellation)))
         data.names.record(made, in: creation.parent, creation.name)
         return made
     }
@@ -312,12 +136,10 @@ extension FileSystem {
         return try table.keeping(inode) { () throws(FileError) in
             try settleIfClosed(inode, deadline)
             // This check must not count as the report, because git tries a rename next.
-            let outcome = try giveName(by: change, deadline) { () throws(FileError) in
+            let outcome = try namespace.giveName(by: change, deadline) { () throws(FileError) in
                 if data.losses.isUnreported(inode) { throw .io }
             }
-            let linked = try entry(outcome, table.mark)
-            kernelCache.didName(linked)
-            return linked
+            return try entry(outcome)
         }
     }
     /// A file's new name must not become durable before the writes that preceded a close (K42).
@@ -331,35 +153,11 @@ extension FileSystem {
     private func settleClosedFiles(
         at parent: InodeID, _ name: [UInt8], _ deadline: Deadline
     ) throws(FileError) {
-        let (found, isDelegated) = target(parent, name)
+        let (found, isDelegated) = namespace.target(parent, name)
         guard isDelegated, found?.kind != .directory else {
             return try data.flusher.settleClosedFiles(before: nil, deadline)
         }
         if let found { try settleIfClosed(found.inode, deadline) }
-    }
-    /// Makes a link or a rename, after the content that must precede it is settled. `checkLoss`
-    /// refuses the change if that content is lost.
-    private func giveName(
-        by change: Change, _ deadline: Deadline, checkLoss: () throws(FileError) -> Void
-    ) throws(FileError) -> Outcome {
-        let files = delegations.move(for: change)
-        defer { delegations.moved(files) }
-        for inode in files {
-            if let node = table.node(inode), !node.state.withLock({ $0.buffer.isClean }) {
-                try data.flusher.settle(node, deadline)
-            }
-            try delegations.closeEnd(of: inode, deadline)
-        }
-        try checkLoss()
-        return try self.change(change, deadline) { () throws(FileError) in
-            try delegations.awaitKernel(before: change, deadline)
-            // The session may have ended meanwhile, and lost its journal.
-            try delegations.confirm(deadline)
-            try checkLoss()
-            return try askFor(change, deadline)
-        } use: { outcome, _ in
-            outcome
-        }
     }
     /// Removes a name. Errors: notFound, isDirectory.
     package func unlink(
@@ -370,7 +168,8 @@ extension FileSystem {
         let deadline = deadline(cancellation)
         let remover = try masters.recordable(remover, deadline)
         try replacing(parent, name, deadline) { (holders) throws(FileError) in
-            try change(.unlink(parent: parent, name: name, holders: holders, by: remover), deadline)
+            try namespace.change(
+                .unlink(parent: parent, name: name, holders: holders, by: remover), deadline)
         }
     }
 
@@ -380,7 +179,7 @@ extension FileSystem {
         _ parent: InodeID, _ name: [UInt8], isUnlinked: Bool = true, _ deadline: Deadline,
         _ body: ([SessionID]) throws(FileError) -> Outcome
     ) throws(FileError) {
-        let (victim, isDelegated) = target(parent, name)
+        let (victim, isDelegated) = namespace.target(parent, name)
         let doomed = victim.flatMap {
             isUnlinked && $0.kind != .directory && $0.links == 1 ? $0.inode : nil
         }
@@ -414,23 +213,9 @@ extension FileSystem {
         if !isRetained { node.discardIfUnused() }
     }
 
-    /// The inode that a name refers to. Unless `isDelegated`, the result is only a hint.
-    private func target(_ parent: InodeID, _ name: [UInt8]) -> (
-        attributes: Attributes?, isDelegated: Bool
-    ) {
-        do throws(FileError) {
-            if let own = try delegations.ask({ $0.lookup(parent, name, now: $1) }) {
-                return (own, true)
-            }
-            return (data.names.lastLookup(in: parent, name), false)
-        } catch {
-            return (nil, true)
-        }
-    }
-
     /// Whether a crash now could leave content in a file of a delegated directory.
     private func hasDurableContent(_ file: Attributes) -> Bool {
-        file.size > 0 || delegations.isEndOpen(of: file.inode, isLonger: true)
+        file.size > 0 || grants.holds(.openEnd(isLonger: true), on: file.inode)
     }
     /// Removes an empty directory. Errors: notFound, notDirectory, notEmpty.
     package func removeDirectory(
@@ -440,22 +225,25 @@ extension FileSystem {
         try check(name)
         let deadline = deadline(cancellation)
         let remover = try masters.recordable(remover, deadline)
-        try done(change(.removeDirectory(parent: parent, name: name, by: remover), deadline))
+        try done(
+            namespace.change(.removeDirectory(parent: parent, name: name, by: remover), deadline))
     }
-    /// Renames atomically. Errors: as rename(2); io (content of the file is lost).
-    package func rename(
+    /// Renames atomically. Returns the inodes that it knows to have moved. Errors: as rename(2); io
+    /// (content of the file is lost).
+    @discardableResult package func rename(
         _ parent: InodeID, _ name: [UInt8], _ newParent: InodeID, _ newName: [UInt8],
         flags: RenameFlags, whiteout: Whiteout? = nil, by remover: Remover? = nil,
         _ cancellation: Cancellation? = nil
-    ) throws(FileError) {
+    ) throws(FileError) -> [Attributes] {
         try check(name)
         try check(newName)
         let deadline = deadline(cancellation)
         let remover = try masters.recordable(remover, deadline)
         try settleClosedFiles(at: parent, name, deadline)
         if flags.contains(.exchange) { try settleClosedFiles(at: newParent, newName, deadline) }
-        let moved = target(parent, name).attributes
-        let exchanged = flags.contains(.exchange) ? target(newParent, newName).attributes : nil
+        let moved = namespace.target(parent, name).attributes
+        let exchanged =
+            flags.contains(.exchange) ? namespace.target(newParent, newName).attributes : nil
         // Renaming a name to itself removes nothing.
         let isUnlinked = !flags.contains(.exchange) && (parent != newParent || name != newName)
         try replacing(newParent, newName, isUnlinked: isUnlinked, deadline) {
@@ -463,18 +251,19 @@ extension FileSystem {
             let change = Change.rename(
                 parent: parent, name: name, newParent: newParent, newName: newName, flags: flags,
                 holders: holders, whiteout: whiteout, by: remover)
-            return try giveName(by: change, deadline) { () throws(FileError) in
+            return try namespace.giveName(by: change, deadline) { () throws(FileError) in
                 try checkLoss(of: parent, name, cancellation)
             }
         }
         let (old, new) = (
             NamePlace(parent: parent, name: name), NamePlace(parent: newParent, name: newName)
         )
-        for file in [moved, exchanged] { file.map(kernelCache.didName) }
         if let exchanged { references.rename(exchanged.inode, from: new, to: old) }
-        guard let moved else { return }
-        data.names.record(moved, in: newParent, newName)
-        references.rename(moved.inode, from: old, to: new)
+        if let moved {
+            data.names.record(moved, in: newParent, newName)
+            references.rename(moved.inode, from: old, to: new)
+        }
+        return [moved, exchanged].compactMap(\.self)
     }
 
     /// A file with lost writes must not get a new name.
@@ -494,88 +283,27 @@ extension FileSystem {
     ) throws(FileError) -> (entries: [DirectoryEntry], atEnd: Bool) {
         let limit = UInt32(max(1, min(limit, Limits.directoryPage)))
         let page = try table.querying { (mark) throws(FileError) in
-            try readPage(inode, cookie, limit, withAttributes, mark, deadline(cancellation))
-        }
-        guard delegations.isEnabled else { return page }
-        let subdirectories = page.entries.filter { $0.kind == .directory }.map(\.inode)
-        if !page.entries.isEmpty {
-            prefetcher.noteListing(of: inode, subdirectories: subdirectories)
-        }
-        if !inode.isHistorical {
-            metadata.policy.withLock {
-                $0.noteListing(
-                    of: inode, isFirstPage: cookie == 0, subdirectories: subdirectories,
-                    now: BootClock.now())
+            var page = try namespace.list(
+                inode, after: cookie, limit: limit, withAttributes: withAttributes,
+                deadline(cancellation))
+            for (index, isOwn) in page.isDelegated.enumerated() {
+                guard let attributes = page.entries[index].attributes else { continue }
+                page.entries[index].attributes = overlaid(attributes, mark, isOwn: isOwn)
             }
-        }
-        return page
-    }
-    private func readPage(
-        _ inode: InodeID, _ cookie: UInt64, _ limit: UInt32, _ withAttributes: Bool,
-        _ mark: OpenTable.Mark, _ deadline: Deadline
-    ) throws(FileError) -> (entries: [DirectoryEntry], atEnd: Bool) {
-        let own = try delegations.ask {
-            $0.readDirectory(
-                inode, after: cookie, limit: limit, withAttributes: withAttributes, now: $1)
-        }
-        if let own {
-            return overlaid(own) { $0.map { $0.map { overlaid($0, mark, isOwn: true) } } }
-        }
-        if inode.isHistorical, !inode.isSnapshotList, let session = delegations.session,
-            let page = try metadata.snapshots.page(
-                of: inode, after: cookie, limit: Int(limit), withAttributes: withAttributes,
-                in: session, deadline)
-        {
             return page
         }
-        for mayLease in [cookie == 0, false] {
-            let known = try metadata.leases.ask {
-                $0.readDirectory(
-                    inode, after: cookie, limit: limit, withAttributes: withAttributes, now: $1)
-            }
-            if let known { return overlaid(known) { $0.map { $0.map { overlaid($0, mark) } } } }
-            guard mayLease, case .granted = try delegator.lease(inode, for: .listing, deadline)
-            else {
-                break
-            }
+        if metadata.hasJournal, !page.entries.isEmpty {
+            let subdirectories = page.entries.filter { $0.kind == .directory }.map(\.inode)
+            prefetcher.noteListing(of: inode, subdirectories: subdirectories)
         }
-        let query = MetadataQuery.readDirectory(
-            inode, after: cookie, limit: limit, withAttributes: withAttributes)
-        guard
-            case .directory(let entries, let atEnd) = try metadata.query(
-                query, deadline)
-        else { throw .io }
-        return overlaid((entries, atEnd)) { reported in
-            zip(reported, delegations.amended(reported)).map { old, new in
-                new.map { overlaid($0, mark, isOwn: $0 != old) }
-            }
-        }
-    }
-    private func overlaid(
-        _ page: (entries: [DirectoryEntry], atEnd: Bool),
-        _ overlay: ([Attributes?]) -> [Attributes?]
-    ) -> (entries: [DirectoryEntry], atEnd: Bool) {
-        var page = page
-        for (index, attributes) in overlay(page.entries.map(\.attributes)).enumerated() {
-            page.entries[index].attributes = attributes
-        }
-        return page
+        return (page.entries, page.atEnd)
     }
 
     /// The value of an extended attribute. Errors: noAttribute.
     package func extendedAttribute(
         _ inode: InodeID, _ name: [UInt8], _ cancellation: Cancellation? = nil
     ) throws(FileError) -> [UInt8] {
-        let known = try known(about: inode) { (part) throws(FileError) in
-            try part.extendedAttribute(inode, name)
-        }
-        if let known { return known }
-        let entry = try metadata.snapshots.entry(of: inode, deadline(cancellation))
-        if entry?.hasExtendedAttributes == false { throw .noAttribute }
-        let query = MetadataQuery.extendedAttribute(inode, name: name)
-        guard case .bytes(let value) = try metadata.query(query, deadline(cancellation))
-        else { throw .io }
-        return value
+        try namespace.extendedAttribute(inode, name, deadline(cancellation))
     }
 
     /// The `security.capability` attribute, or nil. The kernel requests it before each write, so
@@ -614,16 +342,7 @@ extension FileSystem {
     package func extendedAttributes(
         _ inode: InodeID, _ cancellation: Cancellation? = nil
     ) throws(FileError) -> [[UInt8]] {
-        let known = try known(about: inode) { (part) throws(FileError) in
-            try part.extendedAttributes(inode)
-        }
-        if let known { return known }
-        let entry = try metadata.snapshots.entry(of: inode, deadline(cancellation))
-        if entry?.hasExtendedAttributes == false { return [] }
-        let query = MetadataQuery.extendedAttributes(inode)
-        guard case .names(let names) = try metadata.query(query, deadline(cancellation))
-        else { throw .io }
-        return names
+        try namespace.extendedAttributes(inode, deadline(cancellation))
     }
     /// Sets an extended attribute. Errors: exists, noAttribute (by the flags), range, noSpace.
     package func setExtendedAttribute(
@@ -635,13 +354,13 @@ extension FileSystem {
         let change = Change.setExtendedAttribute(
             inode, name: name, value: value, flags: flags)
         defer { table.node(inode)?.state.withLock { $0.validity.noteCapability(isAbsent: false) } }
-        try done(self.change(change, deadline(cancellation)))
+        try done(namespace.change(change, deadline(cancellation)))
     }
     /// Removes an extended attribute. Errors: noAttribute.
     package func removeExtendedAttribute(
         _ inode: InodeID, _ name: [UInt8], _ cancellation: Cancellation? = nil
     ) throws(FileError) {
         let change = Change.removeExtendedAttribute(inode, name: name)
-        try done(self.change(change, deadline(cancellation)))
+        try done(namespace.change(change, deadline(cancellation)))
     }
 }

@@ -1,6 +1,7 @@
 // Path resolution, for callers without a kernel in front of them.
 
 package import Base
+package import ClientSessions
 
 extension FileSystem {
     /// The limit on symbolic links in one path, as in Linux.

@@ -1,10 +1,25 @@
-// The calls that fetch files before they are opened, and the open of a cached file in a snapshot.
+// The calls that fetch files before they are read.
 
 package import Base
-import Caching
+package import ClientData
+import ClientPure
 import Platform
 
 extension FileSystem {
+    private static let prefetchedFiles = 128
+
+    /// Starts to fetch the first `count` bytes of a file, for a `read` that follows soon.
+    package func prefetch(_ file: OpenFile, count: Int) {
+        data.reader.fetch(FileBlock.spans(at: 0, count: count).map(\.block), of: file.node)
+    }
+    /// Starts to fetch a file that its first `read` would fetch whole. The reply stays in memory
+    /// until it is read, so a client with many open files does not prefetch.
+    package func prefetchIfSmall(_ file: OpenFile) {
+        guard table.count <= Self.prefetchedFiles else { return }
+        let size = file.node.state.withLock { $0.size }
+        if size > 0, size <= ReadAhead.smallest { prefetch(file, count: Int(size)) }
+    }
+
     /// Starts to fetch small files that the caller has listed and will open next.
     package func prefetch(files inodes: [InodeID]) { prefetcher.fetch(inodes) }
 
@@ -13,25 +28,5 @@ extension FileSystem {
     package func readAhead(after file: OpenFile, isCached: Bool) {
         guard file.node.state.withLock({ $0.size > 0 }) else { return }
         prefetcher.fetch(prefetcher.predict(after: file.inode, isCached: isCached))
-    }
-
-    /// Returns nil if the open needs a request. An open file does not keep its snapshot, so the
-    /// leader need not know of it.
-    func openInSnapshot(_ inode: InodeID, _ options: OpenOptions, _ deadline: Deadline)
-        throws(FileError) -> (OpenFile, Attributes)?
-    {
-        guard let entry = try metadata.snapshots.entry(of: inode, deadline),
-            entry.attributes.kind == .file, let session = masters.liveSession
-        else { return nil }
-        let version = FileVersion(
-            attributes: entry.attributes, layout: entry.layout, session: session,
-            epoch: metadata.writeLeases.epoch)
-        let confirmed = metadata.snapshots.confirmation(of: inode)
-        let (node, _) = table.open(inode) {
-            let node = prefetcher.node(for: version)
-            node.state.withLock { $0.validity.renew(at: confirmed) }
-            return node
-        }
-        return (table.makeHandle(node, options, isLocal: false), entry.attributes)
     }
 }

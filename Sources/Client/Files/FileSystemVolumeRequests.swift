@@ -1,24 +1,22 @@
 // The requests with which commands manage volumes, snapshots and deleted files.
 
 package import Base
+import ClientData
+import ClientMetadata
+package import ClientSessions
 package import Wire
 
 extension FileSystem {
     /// False if the directory is known to be outside all volumes.
     package func mayKeepDeleted(_ directory: InodeID) -> Bool {
-        cachedVolume(of: directory) != VolumeID.none
+        namespace.cachedVolume(of: directory) != VolumeID.none
     }
 
     /// Errors: notSupported (the leader runs an older release), stale (the snapshot is removed).
     package func ask(_ query: VolumeQuery, _ cancellation: Cancellation? = nil) throws(FileError)
         -> VolumeReply
     {
-        switch try metadata.query(.volume(query), deadline(cancellation)) {
-        case .volume(let reply): return reply
-        case .outcome(.failed(let error)): throw error
-        case .outcome(.refused): throw .stale
-        default: throw .io
-        }
+        try metadata.ask(.volume(query), deadline(cancellation))
     }
 
     /// Runs `body` in a single session. If the session ends, all further changes fail with io.
@@ -33,7 +31,7 @@ extension FileSystem {
     package func ask(
         _ query: DeletedQuery, in scope: DeletedScope, _ cancellation: Cancellation? = nil
     ) throws(FileError) -> VolumeReply {
-        try delegations.confirm(deadline(cancellation))
+        try metadata.commitJournal(.all, deadline(cancellation))
         if case .entries(let path, DeletedKey.first, _) = query {
             guard
                 case .inodes(let directories, _) = try ask(
@@ -42,7 +40,7 @@ extension FileSystem {
             for directory in directories {
                 do throws(FileError) {
                     // This recalls the directory, for which its holder commits its whole journal.
-                    _ = try metadata.query(.attributes(directory), deadline(cancellation))
+                    _ = try metadata.ask(.attributes(directory), deadline(cancellation))
                 } catch {
                     guard error == .stale else { throw error }
                 }
@@ -56,7 +54,7 @@ extension FileSystem {
         throws(FileError) -> Attributes
     {
         guard
-            case .entry(let object) = try change(
+            case .entry(let object) = try namespace.change(
                 .volume(.restoreDeleted(undeletion)), deadline(cancellation))
         else { throw .io }
         return object
@@ -67,5 +65,19 @@ extension FileSystem {
         throws(FileError) -> Outcome
     {
         try metadata.change(.volume(change), deadline(cancellation))
+    }
+}
+
+extension FileSystem {
+    /// For each block of a chunk of a live or historical file, the layer that supplies it; nil for
+    /// a hole. Errors: stale, io (a layer is damaged or lost), interrupted, timedOut.
+    package func blockSources(
+        of inode: InodeID, index: UInt32, _ cancellation: Cancellation? = nil
+    ) throws(FileError) -> [ChunkLayer?] {
+        let deadline = deadline(cancellation)
+        let chain = try data.layers.chain(of: inode, index: index, deadline)
+        return try data.layers.survey(chain, of: inode, index: index, deadline).sources.map {
+            $0?.layer
+        }
     }
 }

@@ -1,6 +1,9 @@
 // The records that the predecessors of a mount process have left, arranged for the takeover.
 
 import Base
+import ClientData
+import ClientMetadata
+import ClientSessions
 
 struct Inheritance {
     typealias Entry = RecoveryLog.Entry

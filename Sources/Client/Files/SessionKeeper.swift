@@ -1,9 +1,11 @@
 // Renews the session, and keeps the leader informed of open files, orphans and access times.
 
 import Base
+import ClientData
+import ClientMetadata
+import ClientSessions
 import Logging
 import Platform
-import Transport
 import Wire
 
 /// The state of the session thread.
@@ -11,11 +13,7 @@ struct SessionKeeper: Sendable {
     /// The limit on orphans in one release, which must fit a log entry.
     private static let releases = 16_384
 
-    private let metadata: MetadataClient
-    private let data: DataPath
-    private let table: OpenTable
-    private let references: InodeReferences
-    private let accesses: AccessTimes
+    private let client: FileSystem
     /// Orphans that were unused at the last renewal.
     private var suspects: [InodeID] = []
     /// Orphans that the kernel has forgotten, but whose writes or sizes are still being committed.
@@ -24,19 +22,15 @@ struct SessionKeeper: Sendable {
     private var registeredLeader: Int?
     /// The leader keeps every removed file for a successor until that has registered (K32).
     private var awaitsTakeover: Bool
-    private var masters: MasterSession { metadata.masters }
-    private var delegations: DelegationCache { metadata.delegations }
+    private var metadata: MetadataClient { client.metadata }
+    private var masters: MasterSession { client.masters }
+    private var data: DataPath { client.data }
+    private var table: OpenTable { client.table }
+    private var references: InodeReferences { client.references }
 
-    init(
-        metadata: MetadataClient, data: DataPath, table: OpenTable, references: InodeReferences,
-        accesses: AccessTimes
-    ) {
-        self.metadata = metadata
-        self.data = data
-        self.table = table
-        self.references = references
-        self.accesses = accesses
-        awaitsTakeover = metadata.masters.recovery?.hasPredecessor ?? false
+    init(_ client: FileSystem) {
+        self.client = client
+        awaitsTakeover = client.recovery?.hasPredecessor ?? false
         registeredLeader = awaitsTakeover ? nil : 0
     }
 
@@ -56,14 +50,14 @@ struct SessionKeeper: Sendable {
         let forgotten = references.takeReleases(atMost: Self.releases - unsettled.count)
         guard !forgotten.isEmpty || !unsettled.isEmpty else { return }
         var unused = unsettled.filter { !references.isRetained($0) }
-        unused += delegations.releaseOrphans(forgotten)
+        unused += client.namespace.releaseOrphans(forgotten)
         let firstOpen = unused.partition(by: table.isOpen)
         unsettled = Array(unused[firstOpen...].prefix(Self.releases / 2))
         unused.removeSubrange(firstOpen...)
         guard !unused.isEmpty, let session = masters.liveSession else { return }
         // If this fails, `renew` finds the orphans again.
         _ = try? metadata.change(
-            .releaseOrphans(unused), session: session, Deadline(Limits.requestTimeout))
+            .releaseOrphans(unused), in: session, Deadline(Limits.requestTimeout))
     }
 
     /// Renews the session. Releases orphans that the leader has listed as open here twice in a row
@@ -88,18 +82,18 @@ struct SessionKeeper: Sendable {
                 .filter { inode in
                     // A file that was linked locally stops being an orphan once that is committed.
                     isComplete && !table.isOpen(inode) && !references.isRetained(inode)
-                        && !delegations.knows(inode)
+                        && !client.grants.holds(.remainingDelegation, on: inode)
                 }
             let released = Array(orphans.filter(Set(suspects).contains).prefix(Self.releases))
             suspects = Set(orphans).subtracting(released).sorted()
             if !released.isEmpty {
                 let deadline = Deadline(Limits.sessionRenewal)
-                _ = try metadata.change(.releaseOrphans(released), session: session, deadline)
+                try metadata.change(.releaseOrphans(released), in: session, deadline)
             }
-            if delegations.isEnabled || session.hasAskedFormat {
+            if metadata.hasJournal || session.hasAskedFormat {
                 try masters.learnFormat(session, Deadline(Limits.requestTimeout))
             }
-            try accesses.send(through: metadata, session)
+            try client.accesses.send(through: metadata, session)
             return isReopened
         } catch {
             let cause =
@@ -121,8 +115,8 @@ struct SessionKeeper: Sendable {
         repeat {
             let page = rest.prefix(Limits.openFiles)
             rest = rest.dropFirst(page.count)
-            let query = MetadataQuery.opened(page.map(\.inode), isAll: rest.isEmpty)
-            _ = try metadata.query(query, session: session, Deadline(Limits.sessionRenewal))
+            let query = SessionCall.opened(page.map(\.inode), isAll: rest.isEmpty)
+            try metadata.ask(.notice(query), in: session, Deadline(Limits.sessionRenewal))
         } while !rest.isEmpty
         registeredLeader = leaderChanges
     }

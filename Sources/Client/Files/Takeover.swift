@@ -10,10 +10,12 @@
 // written its own, or has done the work that the record stands for.
 
 package import Base
-import Caching
+package import ClientData
+import ClientMetadata
+import ClientPure
+package import ClientSessions
 import Logging
 import Platform
-import Wire
 
 /// What a successor has taken over.
 package struct InheritedState: Sendable {
@@ -59,7 +61,7 @@ private struct Takeover {
         let start = BootClock.now()
         // The kernel rounds a TTL up to its clock tick.
         let cacheEnd = inheritance.isSettled ? start : start + Limits.kernelTTL * 21 / 20
-        _ = client.metadata.leases.noteKernelLeases(until: cacheEnd)
+        client.grants.inheritKernelLeases(until: cacheEnd)
         for inode in inheritance.retained { client.references.retain(inode) }
         // A write that the kernel is told to fail must be recorded before that.
         let failedEntries = failed.map { log.add(.unsynced($0, nil)) }
@@ -150,7 +152,7 @@ private struct Takeover {
     private func send(_ step: Succession, _ session: ClientSession) throws(FileError) {
         try Self.insisting("the masters and chunk servers to fence the previous session") {
             (deadline) throws(FileError) in
-            let outcome = try client.metadata.change(.succeed(step), session: session, deadline)
+            let outcome = try client.metadata.change(.succeed(step), in: session, deadline)
             if case .superseded(let version) = outcome { session.learn(fenceVersion: version) }
         }
     }
@@ -206,7 +208,7 @@ private struct Takeover {
         for hold in inheritance.holds {
             if let file = files[hold.handle] {
                 client.locks.inherit(
-                    hold.lock, through: file, in: hold.session == session.id ? session : ended)
+                    hold.lock, through: file.id, in: hold.session == session.id ? session : ended)
             }
             log.remove(hold.entry)
         }
@@ -229,6 +231,7 @@ private struct Takeover {
         if !inheritance.failures.isEmpty { client.data.budget.noteLoss() }
         if !inheritance.isSettled { client.data.losses.restartRemovalPause() }
         guard !unsynced.isEmpty else { return }
-        client.reportLoss(of: unsynced, "unsynced changes are lost with the previous process")
+        client.data.reportLoss(
+            of: unsynced, in: [], "unsynced changes are lost with the previous process")
     }
 }

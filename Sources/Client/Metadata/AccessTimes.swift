@@ -3,13 +3,13 @@
 //
 // Invariant: setting the atime explicitly discards the recorded access.
 
-import Base
+package import Base
+package import ClientSessions
 import FileTree
 import Synchronization
-import Wire
 
 /// The accesses that this client has recorded.
-final class AccessTimes: Sendable {
+package final class AccessTimes: Sendable {
     /// The capacity. Accesses that were sent are evicted first.
     private static let most = 16_384
 
@@ -25,10 +25,10 @@ final class AccessTimes: Sendable {
     private let rule: AccessRule
     private let state = Mutex(State())
 
-    init(_ rule: AccessRule) { self.rule = rule }
+    package init(_ rule: AccessRule) { self.rule = rule }
 
     /// Records a read of an inode with these attributes.
-    func note(_ found: Attributes, now: Timestamp) {
+    package func note(_ found: Attributes, now: Timestamp) {
         guard rule != .never, !found.inode.isHistorical, rule.wants(overlaid(found), now: now)
         else { return }
         let time = max(now, found.changed + Interval(nanoseconds: 1))
@@ -43,7 +43,7 @@ final class AccessTimes: Sendable {
     }
 
     /// Applies the recorded access to attributes.
-    func overlaid(_ found: Attributes) -> Attributes {
+    package func overlaid(_ found: Attributes) -> Attributes {
         guard rule != .never else { return found }
         return state.withLock { state in
             guard let note = state.notes[found.inode] else { return found }
@@ -59,7 +59,7 @@ final class AccessTimes: Sendable {
     }
 
     /// Called when the atime is set explicitly.
-    func forget(_ inode: InodeID) { state.withLock { $0.notes[inode] = nil } }
+    package func forget(_ inode: InodeID) { state.withLock { $0.notes[inode] = nil } }
 
     /// Returns the next batch, and marks it as sent.
     private func takeUnsent() -> [Access] {
@@ -80,13 +80,14 @@ final class AccessTimes: Sendable {
     }
 
     /// Sends only one batch, so that continuous reads cannot delay the session's renewal.
-    func send(through metadata: MetadataClient, _ session: ClientSession) throws(FileError) {
+    package func send(through metadata: MetadataClient, _ session: ClientSession) throws(FileError)
+    {
         let unsent = takeUnsent()
         guard !unsent.isEmpty else { return }
         do throws(FileError) {
             let deadline = Deadline(Limits.sessionRenewal)
-            _ = try metadata.change(.access(unsent), session: session, deadline)
-            metadata.delegations.note(unsent)
+            try metadata.change(.access(unsent), in: session, deadline)
+            metadata.grants.delegations.note(unsent)
         } catch {
             takeBack(unsent)
             throw error

@@ -25,6 +25,7 @@ final class ChangedDirectories: Sendable {
     }
     /// The masters have returned a directory's attributes in another reply.
     func update(_ directory: Attributes) {
+        guard directory.kind == .directory else { return }
         let now = BootClock.now()
         known.withLock { known in
             guard let old = known[directory.inode], directory.changed >= old.attributes.changed

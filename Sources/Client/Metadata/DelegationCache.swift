@@ -9,17 +9,14 @@
 //     affected file.
 
 import Base
-import Caching
+import ClientPure
+import ClientSessions
 import FileTree
 import Logging
 import Platform
-import Wire
 
 /// Answers queries and makes changes without a request to the masters.
 final class DelegationCache: Sendable {
-    /// Receives the inodes whose changes were lost with a session, and their directories.
-    typealias LossReport = (_ inodes: [InodeID], _ directories: [InodeID]) -> Void
-
     private struct State {
         var core = DelegatedTree()
         /// The session that holds the delegations and the journal.
@@ -44,20 +41,18 @@ final class DelegationCache: Sendable {
     private static let drainTimeout = Interval.milliseconds(20)
 
     private let masters: MasterSession
-    private let routes: SetRoutes
     private let state: Monitor<State>
     private let ending = Cancellation()
     /// Whether the client uses delegations.
     let isEnabled: Bool
-    let writeLeases: WriteLeases
+    private let writeLeases: WriteLeases
 
-    init(masters: MasterSession, routes: SetRoutes, names: NameHints, isEnabled: Bool) {
+    init(masters: MasterSession, names: NameHints, writeLeases: WriteLeases, isEnabled: Bool) {
         let records = masters.recovery.map { JournalRecords($0, names) }
         state = Monitor(State(records: records), rank: .table)
         self.masters = masters
-        self.routes = routes
         self.isEnabled = isEnabled
-        writeLeases = WriteLeases(masters: masters, routes: routes)
+        self.writeLeases = writeLeases
     }
 
     /// Runs `body` under the lock. Returns nil if there is no live session.
@@ -101,7 +96,6 @@ final class DelegationCache: Sendable {
     }
     func serves(_ inode: InodeID) -> Bool { withCore { core, _ in core.serves(inode) } ?? false }
     func knows(_ inode: InodeID) -> Bool { state.withLock { $0.core.knows(inode) } }
-    func isAlone(_ inode: InodeID) -> Bool { withCore { core, _ in core.isAlone(inode) } ?? false }
 
     // MARK: Changes
 
@@ -113,7 +107,7 @@ final class DelegationCache: Sendable {
         isRecoverable: Bool = false
     ) throws(FileError) -> Outcome? {
         guard isEnabled else { return nil }
-        var pass: WriteLeases.Pass?
+        var pass: WritePass?
         defer { if let pass { writeLeases.leave(pass) } }
         var (made, missing) = try apply(change, deadline, isRecoverable, hasPass: false)
         while let need = missing, need.kind != .optional {
@@ -166,7 +160,7 @@ final class DelegationCache: Sendable {
         }
     }
     private func lease(for need: LeaseNeed, _ deadline: Deadline) throws(FileError)
-        -> WriteLeases.Pass?
+        -> WritePass?
     {
         if need.kind == .continuation {
             try writeLeases.hold(need.volume, deadline)
@@ -178,13 +172,13 @@ final class DelegationCache: Sendable {
     }
     /// Like `WriteLeases.enter`. Removals in the journal count before a quota is reported (V8).
     func enterVolume(_ label: VolumeLabel, need: VolumeUsage, _ deadline: Deadline)
-        throws(FileError) -> WriteLeases.Pass?
+        throws(FileError) -> WritePass?
     {
         do throws(FileError) {
             return try writeLeases.enter(label, need: need, deadline)
         } catch {
             guard error == .quota, isEnabled else { throw error }
-            try confirm(deadline)
+            try confirm(deadline) { $0.made }
             return try writeLeases.enter(label, need: need, deadline)
         }
     }
@@ -304,24 +298,22 @@ final class DelegationCache: Sendable {
         }
     }
 
-    /// Runs a request about an inode at the masters, and applies its result locally. Local changes
-    /// to the inode wait meanwhile.
-    func suspending<Value>(
+    /// See `Grants.changeAtMasters`.
+    func suspending(
         _ inode: InodeID, _ deadline: Deadline,
-        _ body: () throws(FileError) -> (Value, Attributes?, Layout?)
-    ) throws(FileError) -> Value {
-        guard isEnabled else { return try body().0 }
+        _ request: () throws(FileError) -> (Attributes, Layout)?
+    ) throws(FileError) -> (Attributes, Layout)? {
+        guard isEnabled else { return try request() }
         return try remotely(deadline) { () throws(FileError) in
             let isClosed = try state.wait(deadline) { $0.core.close(inode) }
-            var result: (Attributes?, Layout?)
+            var result: (Attributes, Layout)?
             defer {
                 if isClosed {
-                    state.update { $0.core.open(inode, learning: result.0, result.1) }
+                    state.update { $0.core.open(inode, learning: result?.0, result?.1) }
                 }
             }
-            let (value, attributes, layout) = try body()
-            result = (attributes, layout)
-            return value
+            result = try request()
+            return result
         }
     }
 
@@ -354,10 +346,6 @@ final class DelegationCache: Sendable {
         return state.withLock { $0.core.closeFile(inode, isRetained: isRetained) }
     }
 
-    func isUnusedOrphan(_ inode: InodeID) -> Bool {
-        withCore { core, _ in core.isUnusedOrphan(inode) } ?? false
-    }
-
     /// Releases removed files. Returns those that only the masters can release.
     func releaseOrphans(_ inodes: [InodeID]) -> [InodeID] {
         defer { wake() }
@@ -368,40 +356,6 @@ final class DelegationCache: Sendable {
 
     // MARK: The journal
 
-    /// Waits until all earlier journal entries are committed. Errors: io (they were lost),
-    /// interrupted, timedOut.
-    func confirm(_ deadline: Deadline) throws(FileError) {
-        guard isEnabled else { return }
-        try confirm(deadline) { $0.made }
-    }
-    /// Waits for the first `count` entries (nil: all) and for all entries that affect the inode.
-    func confirm(
-        _ inode: InodeID, _ deadline: Deadline, after count: UInt64?
-    ) throws(FileError) {
-        guard isEnabled else { return }
-        try confirm(deadline) { core in
-            count.map { max($0, core.lastChange(of: inode)) } ?? core.made
-        }
-    }
-    /// Announces that a file may be newer, or also longer, than the masters know. Returns false if
-    /// its size and mtime must be committed instead.
-    func openEnd(
-        of inode: InodeID, isLonger: Bool, _ deadline: Deadline
-    ) throws(FileError) -> Bool {
-        if isEndOpen(of: inode, isLonger: isLonger) { return true }
-        let change = Change.lock(.end(of: inode, isLonger: isLonger), waits: false)
-        do throws(FileError) {
-            if case .opened? = try make(change, deadline, returnsDelegation: false) { return true }
-        } catch {
-            guard error == .noLocks else { throw error }
-        }
-        return false
-    }
-    func isEndOpen(of inode: InodeID, isLonger: Bool) -> Bool {
-        withCore { core, _ in
-            core.serves(inode) && core.isEndOpen(of: inode, isLonger: isLonger)
-        } ?? false
-    }
     /// Requests an immediate commit of the journal. Returns its current position.
     func hurry() -> UInt64 {
         // The journal thread is woken only if it has work.
@@ -412,9 +366,12 @@ final class DelegationCache: Sendable {
             return state.core.made
         }
     }
-    private func confirm(
-        _ deadline: Deadline, _ mark: (borrowing DelegatedTree) -> UInt64
-    ) throws(FileError) {
+    /// Waits until the entries up to `mark` are committed. Errors: io (they were lost), noSpace,
+    /// interrupted, timedOut.
+    func confirm(_ deadline: Deadline, through mark: (borrowing DelegatedTree) -> UInt64)
+        throws(FileError)
+    {
+        guard isEnabled else { return }
         let (last, session) = state.withLock { state in
             let last = mark(state.core)
             return (last, state.core.told < last ? state.core.session : nil)
@@ -429,39 +386,14 @@ final class DelegationCache: Sendable {
         if let end { throw end }
     }
 
-    /// Waits for the entries that affect an inode.
-    func confirm(_ inode: InodeID, _ deadline: Deadline) throws(FileError) {
-        guard isEnabled else { return }
-        try confirm(deadline) { $0.lastChange(of: inode) }
-    }
-    /// Waits for the entry that created a file.
-    func confirmMade(_ inode: InodeID, _ deadline: Deadline) throws(FileError) {
-        guard isEnabled else { return }
-        try confirm(deadline) { $0.birth(of: inode) }
-    }
     /// Records the first chunk that the masters have allocated for a file.
     func learn(_ layout: Layout) { if isEnabled { state.withLock { $0.core.learn(layout) } } }
 
-    /// Commits the journal entries that must precede a request.
-    func prepare(_ body: MetadataRequest.Body, _ deadline: Deadline) throws(FileError) {
-        guard isEnabled else { return }
-        switch body {
-        case .change(.journal), .change(.reserve), .change(.openSession), .change(.renewSession),
-            .change(.releaseOrphans), .change(.closeSession), .change(.access):
-            return
-        case .change: try confirm(deadline)
-        case .query(let query):
-            let subjects = query.subjects
-            guard !subjects.isEmpty else { return }
-            try confirm(deadline) { core in subjects.map { core.lastChange(of: $0) }.max() ?? 0 }
-        }
-    }
-
     /// Sends the journal to the masters until `close`. Runs on its own thread.
-    func runJournal(reportLoss: LossReport) {
+    func runJournal(reportingTo files: any OpenFiles) {
         while !ending.isCancelled {
             guard let session = state.withLock({ $0.session }), !session.isDead else {
-                begin(reportLoss)
+                begin(files)
                 continue
             }
             let request = state.wait(atMost: .seconds(1)) { state -> Change?? in
@@ -476,11 +408,8 @@ final class DelegationCache: Sendable {
             guard case let request?? = request else { continue }
             do throws(FileError) {
                 let deadline = Deadline(at: nil, cancellation: ending)
-                let outcome = try masters.sendChange(request, session: session, deadline) {}
+                let outcome = try masters.send(request, in: session, deadline)
                     .annotatedOutcome().outcome
-                if case .reserved(let reservation) = outcome {
-                    routes.learn(reservation.sets)
-                }
                 let isLive = state.update { state in
                     defer { state.records?.noteCommit(in: state.core) }
                     return state.core.answered(request, outcome)
@@ -494,30 +423,32 @@ final class DelegationCache: Sendable {
         }
     }
 
-    private func begin(_ reportLoss: LossReport) {
+    private func begin(_ files: any OpenFiles) {
         let end = BootClock.now() + Limits.requestTimeout
         do throws(FileError) {
             let deadline = Deadline(at: end, cancellation: ending)
             let session = try masters.session(deadline)
             // After a failure, the next renewal asks again.
             try? masters.learnFormat(session, deadline)
-            resume(in: session, reportLoss)
+            resume(in: session, files)
         } catch {
             if error == .accessDenied, state.withLock({ $0.session != nil }) {
                 clientLog.error("client key revoked or expired; remount with a valid key")
-                resume(in: nil, reportLoss)
+                resume(in: nil, files)
             }
             _ = state.wait(atMost: Limits.retryLast) { $0.isClosed ? () : nil }
         }
     }
     /// Reports the unconfirmed changes as lost and starts an empty journal.
-    func resume(in session: ClientSession?, _ reportLoss: LossReport) {
+    func resume(in session: ClientSession?, _ files: any OpenFiles) {
         let (untold, changed) = state.withLock { ($0.core.untold, $0.core.unconfirmed) }
         let count = changed.isEmpty ? 0 : untold
         if count > 0 {
             clientLog.error("\(count) changes of names and attributes are lost with their session")
             // The loss is reported before any waiting call can take the entries for committed.
-            reportLoss(changed, state.withLock { $0.core.unconfirmedDirectories })
+            files.reportLoss(
+                of: changed, in: state.withLock { $0.core.unconfirmedDirectories },
+                "unconfirmed changes are lost with the session")
         }
         state.update { state in
             state.session = session
@@ -581,10 +512,6 @@ final class DelegationCache: Sendable {
     func home(of inode: InodeID) -> InodeID? {
         state.withLock { $0.core.knows(inode) ? $0.core.home(of: inode) : nil }
     }
-    /// The locally opened files that a change at the masters affects.
-    func openFiles(touchedBy change: Change) -> [InodeID] {
-        withCore { core, _ in core.openFiles(touchedBy: change) } ?? []
-    }
     /// The files whose content must be settled before a namespace change. Call `moved` afterwards.
     func move(for change: Change) -> [InodeID] {
         withCore { core, _ in
@@ -596,12 +523,11 @@ final class DelegationCache: Sendable {
     func moved(_ files: [InodeID]) {
         if !files.isEmpty { state.withLock { $0.core.moved(files) } }
     }
-    /// Withdraws `openEnd`, because all writes to the file are committed or lost.
+    /// Withdraws an open end, because all writes to the file are committed or lost.
     func closeEnd(of inode: InodeID, _ deadline: Deadline) throws(FileError) {
         guard withCore({ core, _ in core.hasEnd(of: inode) }) ?? false else { return }
         _ = try make(.unlock([.end(of: inode)]), deadline, returnsDelegation: false)
     }
-    func isOpen(_ inode: InodeID) -> Bool { withCore { core, _ in core.isOpen(inode) } ?? false }
     /// Records access times that the masters have committed.
     func note(_ accesses: [Access]) { state.withLock { $0.core.note(accesses) } }
     func handOver(_ inode: InodeID) { state.withLock { $0.core.handOver(inode) } }

@@ -11,6 +11,7 @@
 // overlaps with a release is therefore unusable from the start.
 
 import Base
+import ClientSessions
 import Platform
 
 final class FileDelegations: Sendable {

@@ -2,7 +2,8 @@
 // and reports the other changes as lost (K33).
 
 import Base
-import Caching
+import ClientPure
+import ClientSessions
 
 /// Guarded by the lock of the `DelegationCache`.
 struct JournalRecords {

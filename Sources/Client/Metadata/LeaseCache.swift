@@ -7,7 +7,8 @@
 //     leader does not know them.
 
 import Base
-import Caching
+import ClientPure
+import ClientSessions
 import FileTree
 import Platform
 import Wire
@@ -67,7 +68,7 @@ final class LeaseCache: Sendable {
             state.unsentOpens[inode] = count > 1 ? count - 1 : nil
             return true
         }
-        if !isUnsent { masters.post(.close(inode), session: session, isUrgent: isUrgent) }
+        if !isUnsent { masters.post(.close(inode), in: session, isUrgent: isUrgent) }
     }
     /// Tells the leader of the files that are still open. Never blocks.
     func sendOpens() {
@@ -77,7 +78,7 @@ final class LeaseCache: Sendable {
             for (inode, count) in exchange(&state.unsentOpens, with: [:]).sorted(by: <) {
                 for _ in 0..<count {
                     let number = pendingOpens.begin()
-                    masters.post(.open(inode), session: session, isUrgent: true) { [pendingOpens] in
+                    masters.post(.open(inode), in: session, isUrgent: true) { [pendingOpens] in
                         let isConfirmed = if case .outcome(.opened)? = $0 { true } else { false }
                         pendingOpens.end(number, inode, isConfirmed: isConfirmed)
                     }
@@ -91,8 +92,8 @@ final class LeaseCache: Sendable {
         sendOpens()
         let lost = pendingOpens.drain()
         for inode in lost ?? [] {
-            _ = try? masters.sendQuery(
-                .open(inode), session: session, Deadline(Limits.requestTimeout))
+            _ = try? masters.ask(
+                .open(inode, forWriting: false), in: session, Deadline(Limits.requestTimeout))
         }
         return lost != nil
     }
@@ -158,7 +159,7 @@ final class LeaseCache: Sendable {
             return (gone, state.copies.number)
         }
         if !gone.isEmpty, awaitOpens(session) {
-            masters.post(.unshare(gone, through: number), session: session)
+            masters.post(.unshare(gone, through: number), in: session)
         }
         return gone
     }

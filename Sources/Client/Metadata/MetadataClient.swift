@@ -1,108 +1,195 @@
 // Requests to the masters, ordered after the journal entries that they depend on (K16).
 //
-// The layers above send all requests through this type. Only requests that cannot depend on the
-// journal use `MasterSession` directly.
+// The layers above send all requests through this type, which also ends the rights that a change
+// ends. Only requests that cannot depend on the journal use `MasterSession` directly.
 
-import Base
-import Caching
+package import Base
+import ClientPure
+package import ClientSessions
 import Platform
 import Synchronization
-import Wire
+package import Wire
 
-final class MetadataClient: Sendable {
-    typealias OpenReply = (attributes: Attributes, layout: Layout, lacksCapability: Bool)
+/// The journal entries that a call waits for.
+package enum JournalScope {
+    case all
+    /// The entry that has created a file.
+    case creation(of: InodeID)
+    /// The entries that affect an inode, and all entries up to a position.
+    case changes(of: InodeID, andThrough: UInt64)
+    /// All entries, but only if their session has ended. Their loss is then reported first.
+    case endedSession
+}
 
-    let masters: MasterSession
-    let delegations: DelegationCache
-    let leases: LeaseCache
-    let snapshotDirectories: SnapshotDirectories
-    let snapshots: SnapshotCache
-    let fileDelegations = FileDelegations()
-    let policy = Mutex(GrantPolicy())
+package final class MetadataClient: Sendable {
+    package let masters: MasterSession
+    package let grants: Grants
+    package let names: NameHints
     let changedDirectories = ChangedDirectories()
-    var writeLeases: WriteLeases { delegations.writeLeases }
+    private var delegations: DelegationCache { grants.delegations }
 
-    init(masters: MasterSession, routes: SetRoutes, delegations: DelegationCache) {
+    package init(masters: MasterSession, hasJournal: Bool) {
         self.masters = masters
-        self.delegations = delegations
-        leases = LeaseCache(masters: masters)
-        snapshots = SnapshotCache(masters: masters, routes: routes)
-        snapshotDirectories = SnapshotDirectories(masters: masters)
+        names = NameHints(recovery: masters.recovery)
+        grants = Grants(masters: masters, names: names, hasJournal: hasJournal)
     }
 
+    // MARK: The journal
+
+    /// Whether the client requests delegations, and journals its changes in them (K1).
+    package var hasJournal: Bool { delegations.isEnabled }
+    /// The number of journal entries that are uncommitted or lost.
+    package var backlog: Backlog { delegations.backlog }
+
+    /// Waits until the journal has a session. Errors: interrupted, timedOut.
+    package func awaitJournal(_ deadline: Deadline) throws(FileError) {
+        try delegations.awaitSession(deadline)
+    }
+
+    /// Waits until journal entries are committed. Errors: io (they were lost), noSpace,
+    /// interrupted, timedOut.
+    package func commitJournal(_ scope: JournalScope = .all, _ deadline: Deadline) throws(FileError)
+    {
+        if case .endedSession = scope, delegations.session != nil { return }
+        try delegations.confirm(deadline) { core in
+            switch scope {
+            case .all, .endedSession: core.made
+            case .creation(let inode): core.birth(of: inode)
+            case .changes(let inode, let position): max(position, core.lastChange(of: inode))
+            }
+        }
+    }
+
+    // MARK: Requests
+
     /// Sends a query in `session`, or in the live session if there is one.
-    func query(
-        _ query: MetadataQuery, session: ClientSession? = nil, _ deadline: Deadline
-    ) throws(FileError) -> MetadataReply {
-        try delegations.prepare(.query(query), deadline)
-        return try masters.sendQuery(query, session: session, deadline)
+    package func ask<Reply>(
+        _ query: Query<Reply>, in session: ClientSession? = nil, _ deadline: Deadline
+    )
+        throws(FileError) -> Reply
+    {
+        let subjects = hasJournal ? query.message.subjects : []
+        if !subjects.isEmpty {
+            try delegations.confirm(deadline) { core in
+                subjects.map { core.lastChange(of: $0) }.max() ?? 0
+            }
+        }
+        return try masters.ask(query, in: session, deadline)
     }
 
     /// Makes a change in `session`, or in the live session, which it opens if necessary.
-    func change(
-        _ change: Change, session: ClientSession? = nil, _ deadline: Deadline
-    ) throws(FileError) -> Outcome {
-        try reply(to: change, session: session, deadline).annotatedOutcome().outcome
+    @discardableResult
+    package func change(_ change: Change, in session: ClientSession? = nil, _ deadline: Deadline)
+        throws(FileError) -> Outcome
+    {
+        try reply(to: change, in: session, deadline).annotatedOutcome().outcome
     }
     /// The same, with the leader's whole reply.
-    func reply(to change: Change, session: ClientSession?, _ deadline: Deadline) throws(FileError)
-        -> MetadataReply
+    package func reply(to change: Change, in session: ClientSession?, _ deadline: Deadline)
+        throws(FileError) -> MetadataReply
     {
         var parent: Attributes?
         defer { changedDirectories.record(change, parent: parent) }
-        let reply = try masters.sendChange(change, session: session, deadline) {
-            () throws(FileError) in
-            try delegations.prepare(.change(change), deadline)
-            for directory in leases.returnLeases(touchedBy: change) {
-                policy.withLock { $0.noteChange(in: directory, now: BootClock.now()) }
+        let reply = try masters.send(change, in: session, deadline) { () throws(FileError) in
+            if change.followsJournal { try commitJournal(.all, deadline) }
+            for directory in grants.leases.returnLeases(touchedBy: change) {
+                grants.policy.withLock { $0.noteChange(in: directory, now: BootClock.now()) }
             }
         }
         if case .annotated(_, let notes) = reply { parent = notes.parent }
         return reply
     }
 
-    /// Sends a query whose reply is an `Outcome`.
-    func outcome(
-        of query: MetadataQuery, session: ClientSession? = nil, _ deadline: Deadline
-    ) throws(FileError) -> Outcome {
-        try self.query(query, session: session, deadline).annotatedOutcome().outcome
-    }
-
     /// Opens a file at the leader. A writer waits until the other writers have flushed (K20).
-    func open(_ inode: InodeID, forWriting: Bool, session: ClientSession, _ deadline: Deadline)
+    package func open(
+        _ inode: InodeID, forWriting: Bool, in session: ClientSession, _ deadline: Deadline
+    )
         throws(FileError) -> OpenReply
     {
         do throws(FileError) {
-            let query: MetadataQuery = forWriting ? .openForWriting(inode) : .open(inode)
-            let (outcome, notes) = try self.query(query, session: session, deadline)
-                .annotatedOutcome()
-            guard case .opened(let attributes, let layout) = outcome else { throw .io }
-            return (attributes, layout, notes.lacksCapability)
+            return try ask(.open(inode, forWriting: forWriting), in: session, deadline)
         } catch {
             // A leader of an older release does not track writers.
             guard forWriting, error == .notSupported else { throw error }
-            return try open(inode, forWriting: false, session: session, deadline)
+            return try ask(.open(inode, forWriting: false), in: session, deadline)
         }
+    }
+    /// Ends one open at the leader. Never blocks.
+    package func close(_ inode: InodeID, in session: ClientSession, isUrgent: Bool = false) {
+        grants.leases.close(inode, in: session, isUrgent: isUrgent)
+    }
+
+    /// Commits the sizes and mtimes of shared files, which ends their delegations (K22).
+    package func commit(
+        _ files: [FileEnd], _ numbers: [SetNumber], in session: ClientSession, _ deadline: Deadline
+    ) throws(FileError) -> [FileEndOutcome] {
+        grants.fileDelegations.suspend(files.map(\.inode))
+        let outcome = try change(.extend(files, numbers: numbers), in: session, deadline)
+        guard case .extended(let outcomes) = outcome, outcomes.count == files.count else {
+            throw .io
+        }
+        grants.fileDelegations.remove(
+            outcomes.compactMap { if case .done(let file) = $0 { file.inode } else { nil } })
+        return outcomes
+    }
+
+    /// Requests the delegation of a shared file, unless it is held (K22). A refusal is no error.
+    /// Errors: interrupted, timedOut.
+    package func requestDelegation(
+        of inode: InodeID, isLonger: Bool, in session: ClientSession, _ deadline: Deadline
+    ) throws(FileError) {
+        let held = grants.fileDelegations
+        guard delegations.grantSession === session,
+            !held.covers(inode, isLonger: isLonger, in: session), let ticket = held.ticket()
+        else { return }
+        do throws(FileError) {
+            let outcome = try change(.lock(.file(inode, isLonger: isLonger)), in: session, deadline)
+            if case .opened = outcome {
+                held.granted(inode, isLonger: isLonger, in: session, ticket)
+            }
+        } catch {
+            if error == .interrupted || error == .timedOut { throw error }
+        }
+    }
+
+    /// Sends the client's report. New files in delegated directories use the sets of the reply.
+    package func report(_ report: ClientReport, in session: ClientSession, _ deadline: Deadline)
+        throws(FileError) -> SpaceReservation
+    {
+        let reservation = try ask(.report(report), in: session, deadline)
+        delegations.placeNewFiles(in: reservation.sets.map(\.configuration.set))
+        return reservation
     }
 
     /// Returns the permits for chunks, from the masters if they are not cached. Returns nil if a
     /// chunk is not part of a file that this client may access, or if the session has ended.
     /// Errors: accessDenied, interrupted, timedOut.
-    func permits(
+    package func permits(
         _ wanted: Rights, on chunks: [ChunkID], _ session: ClientSession, _ deadline: Deadline
     ) throws(FileError) -> [Permit]? {
         if let known = masters.cachedPermits(wanted, on: chunks, session) { return known }
         let chunks = Set(chunks).sorted()
-        let reply: MetadataReply
+        let permits: [Permit]
         do throws(FileError) {
-            reply = try query(.permits(chunks), session: session, deadline)
+            permits = try ask(.permits(chunks), in: session, deadline)
         } catch {
             if session.isDead { return nil }
             throw error
         }
-        guard case .permits(let permits) = reply else { throw .io }
         session.permits.learn(permits)
         guard permits.allSatisfy({ $0.rights.contains(wanted) }) else { throw .accessDenied }
         return permits.count == chunks.count ? permits : nil
+    }
+}
+
+extension Change {
+    /// Whether the change must reach the masters after all earlier journal entries.
+    fileprivate var followsJournal: Bool {
+        switch self {
+        case .journal, .reserve, .openSession, .renewSession, .releaseOrphans, .closeSession,
+            .access:
+            false
+        default: true
+        }
     }
 }

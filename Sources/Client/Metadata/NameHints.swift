@@ -1,10 +1,10 @@
 // The names under which this client last saw inodes. The hints may be stale or missing.
 
-import Base
-import Caching
+package import Base
+import ClientSessions
 import Synchronization
 
-final class NameHints: Sendable {
+package final class NameHints: Sendable {
     private struct State {
         /// Separate tables keep a stream of new files from evicting their directories.
         var files = RecentTable<InodeID, NamePlace>(generation: 2 * Limits.journalLength)
@@ -19,14 +19,14 @@ final class NameHints: Sendable {
 
     init(recovery: RecoveryLog? = nil) { self.recovery = recovery }
 
-    func record(_ file: Attributes, in parent: InodeID, _ name: [UInt8]) {
+    package func record(_ file: Attributes, in parent: InodeID, _ name: [UInt8]) {
         guard !name.isEmpty, !name.elementsEqual("..".utf8) else { return }
         let place = NamePlace(parent: parent, name: name)
         if file.kind == .directory { recovery?.noteDirectory(file.inode, at: place) }
         inherit(file.inode, place, isDirectory: file.kind == .directory)
     }
     /// Records a name without writing it to the recovery log.
-    func inherit(_ inode: InodeID, _ place: NamePlace, isDirectory: Bool) {
+    package func inherit(_ inode: InodeID, _ place: NamePlace, isDirectory: Bool) {
         state.withLock { state in
             if isDirectory {
                 state.directories.set(inode, to: place)
@@ -36,23 +36,29 @@ final class NameHints: Sendable {
         }
     }
 
-    /// Remembers the result of a lookup. The kernel looks a name up just before it changes it.
-    func recordLookup(_ found: Attributes?, in parent: InodeID, _ name: [UInt8]) {
-        state.withLock { $0.lookups.set(NamePlace(parent: parent, name: name), to: found) }
+    /// Runs a lookup and keeps its result. The kernel looks a name up just before it changes it.
+    func recordLookup(of name: [UInt8], in parent: InodeID, _ lookup: () throws(FileError) -> Found)
+        throws(FileError) -> Found
+    {
+        let result = Result(catching: lookup)
+        state.withLock {
+            $0.lookups.set(NamePlace(parent: parent, name: name), to: try? result.get().attributes)
+        }
+        return try result.get()
     }
 
     func lastLookup(in parent: InodeID, _ name: [UInt8]) -> Attributes? {
         state.withLock { $0.lookups[NamePlace(parent: parent, name: name)] ?? nil }
     }
 
-    func parent(of inode: InodeID) -> InodeID? { place(of: inode)?.parent }
+    package func parent(of inode: InodeID) -> InodeID? { place(of: inode)?.parent }
 
     /// The directory whose delegation would cover an inode.
     func home(of inode: InodeID) -> InodeID? {
         state.withLock { $0.directories[inode] == nil ? $0.files[inode]?.parent : inode }
     }
     /// The path for a message. It is relative if an ancestor is unknown.
-    func path(of inode: InodeID) -> String {
+    package func path(of inode: InodeID) -> String {
         var names: [String] = []
         var next = inode
         while names.count < Self.depth, let place = place(of: next) {
@@ -63,7 +69,7 @@ final class NameHints: Sendable {
         return ((next == .root ? "/" : "") + names.reversed().joined(separator: "/")).shellQuoted
     }
 
-    func place(of inode: InodeID) -> NamePlace? {
+    package func place(of inode: InodeID) -> NamePlace? {
         state.withLock { $0.files[inode] ?? $0.directories[inode] }
     }
 }

@@ -2,9 +2,9 @@
 // of a directory's snapshots is never cached, so a path finds no removed snapshot.
 
 import Base
-import Caching
+import ClientPure
+import ClientSessions
 import Platform
-import Wire
 
 final class SnapshotCache: Sendable {
     private struct State {
@@ -22,13 +22,9 @@ final class SnapshotCache: Sendable {
     private static let idle = Interval.seconds(60)
 
     private let masters: MasterSession
-    private let routes: SetRoutes
     private let state = Monitor(State())
 
-    init(masters: MasterSession, routes: SetRoutes) {
-        self.masters = masters
-        self.routes = routes
-    }
+    init(masters: MasterSession) { self.masters = masters }
 
     /// Reads the cache, although the snapshot of the inode may have been removed.
     func peek<Value>(at inode: InodeID, _ body: (inout SnapshotCopies) -> Value?) -> Value? {
@@ -43,7 +39,7 @@ final class SnapshotCache: Sendable {
         guard let value = peek(at: inode, body) else { return nil }
         let now = BootClock.now()
         if now - confirmation(of: inode) > Self.term {
-            _ = try masters.sendQuery(.attributes(inode), deadline)
+            _ = try masters.ask(.attributes(inode), deadline)
             state.withLock { state in
                 state.confirmed.set(inode.generation, to: now)
                 state.usedAt = now
@@ -63,8 +59,8 @@ final class SnapshotCache: Sendable {
     func page(
         of directory: InodeID, after cookie: UInt64, limit: Int, withAttributes: Bool,
         in session: ClientSession, _ deadline: Deadline
-    ) throws(FileError) -> (entries: [DirectoryEntry], atEnd: Bool)? {
-        func read(_ copies: inout SnapshotCopies) -> (entries: [DirectoryEntry], atEnd: Bool)? {
+    ) throws(FileError) -> DirectoryPage? {
+        func read(_ copies: inout SnapshotCopies) -> DirectoryPage? {
             copies.page(of: directory, after: cookie, limit: limit, withAttributes: withAttributes)
         }
         let asked = BootClock.now()
@@ -72,17 +68,15 @@ final class SnapshotCache: Sendable {
         if let known = try ask(about: directory, deadline, read) { return known }
         let isWalk = cookie == 0 && previous.map { asked - $0 < Self.step } == true
         let others = peek(at: directory) { isWalk ? $0.missingSiblings(of: directory) : nil } ?? []
-        let reply: MetadataReply
+        let listings: [SnapshotListing]
         do throws(FileError) {
-            let query = VolumeQuery.listings([directory] + others, after: cookie, isWalk: isWalk)
-            reply = try masters.sendQuery(.volume(query), session: session, deadline)
+            let query = Query.listings([directory] + others, after: cookie, isWalk: isWalk)
+            listings = try masters.ask(query, in: session, deadline)
         } catch {
             // An older leader lacks the query. It also needs search rights, unlike a listing.
             if error == .notSupported || error == .accessDenied || session.isDead { return nil }
             throw error
         }
-        guard case .volume(.listings(let listings, let sets)) = reply else { throw .io }
-        routes.learn(sets)
         return state.withLock { state in
             if state.session !== session { state = State(session: session, listedAt: asked) }
             state.copies.insert(listings)

@@ -2,9 +2,9 @@
 // lookup that misses in a cache must go to the masters if it has this name.
 
 import Base
+import ClientSessions
 import Platform
 import Synchronization
-import Wire
 
 final class SnapshotDirectories: Sendable {
     /// A change of the name takes this long to reach a client.
@@ -29,8 +29,7 @@ final class SnapshotDirectories: Sendable {
         do throws(FileError) {
             // Delegated directories remain usable while the masters elect a leader.
             let limit = known == nil ? deadline : Deadline(MasterSession.briefTimeout)
-            let reply = try masters.sendQuery(.volume(.snapshotDirectory(volume)), limit)
-            if case .bytes(let current) = reply { name = current }
+            name = try masters.ask(.snapshotDirectory(volume), limit)
         } catch {
             if known == nil, error == .interrupted || error == .timedOut { throw error }
         }

@@ -14,32 +14,35 @@
 //  3. A lease ends with its session.
 //  4. A call passes only with a label that was read after the last conversion (V9).
 
-import Base
-import Caching
+package import Base
+import ClientPure
+import ClientSessions
 import Platform
 import Synchronization
-import Wire
 
 /// The volume of a file, as of a number of conversions that this client has confirmed.
-struct VolumeLabel: Equatable {
-    let volume: VolumeID
+package struct VolumeLabel: Equatable {
+    package let volume: VolumeID
     let epoch: Int
+
+    package init(volume: VolumeID, epoch: Int) { (self.volume, self.epoch) = (volume, epoch) }
+}
+
+/// Held by a call from `Grants.enter` to `Grants.leave`.
+package struct WritePass {
+    package let volume: VolumeID
+    package let barrier: BarrierNumber
+    /// The allowance that was taken for the call.
+    package let bytes: UInt64
+    /// The leader has announced that it will recall the lease.
+    package let precedesDrain: Bool
+    fileprivate let session: SessionID
+
+    fileprivate static let outside = WritePass(
+        volume: .none, barrier: .none, bytes: 0, precedesDrain: false, session: .none)
 }
 
 final class WriteLeases: Sendable {
-    /// Held by a call from `enter` to `leave`.
-    struct Pass {
-        let volume: VolumeID
-        let barrier: BarrierNumber
-        /// The allowance that was taken for the call.
-        let bytes: UInt64
-        /// The leader has announced that it will recall the lease.
-        let precedesDrain: Bool
-        fileprivate let session: SessionID
-
-        fileprivate static let outside = Pass(
-            volume: .none, barrier: .none, bytes: 0, precedesDrain: false, session: .none)
-    }
     enum Phase {
         case open, draining, closed
     }
@@ -95,14 +98,10 @@ final class WriteLeases: Sendable {
     private static let grantTime = Interval.milliseconds(50)
 
     private let masters: MasterSession
-    private let routes: SetRoutes
     private let state = Monitor(State())
     private let conversions = Atomic<Int>(0)
 
-    init(masters: MasterSession, routes: SetRoutes) {
-        self.masters = masters
-        self.routes = routes
-    }
+    init(masters: MasterSession) { self.masters = masters }
 
     /// The epoch of a label. It must be read before the request that returns the label.
     var epoch: Int { conversions.load(ordering: .acquiring) }
@@ -120,10 +119,10 @@ final class WriteLeases: Sendable {
     /// left. Returns nil if the label is outdated. Errors: quota, readOnly (a mirror), notFound
     /// (the volume is removed), interrupted, timedOut.
     func enter(_ label: VolumeLabel, need: VolumeUsage, _ deadline: Deadline) throws(FileError)
-        -> Pass?
+        -> WritePass?
     {
         let volume = label.volume
-        return try obtain(volume, need, deadline) { state -> Attempt<Pass?> in
+        return try obtain(volume, need, deadline) { state -> Attempt<WritePass?> in
             if state.isRefreshing { return .wait }
             guard label.epoch == epoch else { return .done(nil) }
             if volume == .none {
@@ -140,14 +139,14 @@ final class WriteLeases: Sendable {
             state.calls += 1
             state[volume] = gate
             return .done(
-                Pass(
+                WritePass(
                     volume: volume, barrier: lease.terms.barrier, bytes: need.bytes,
                     precedesDrain: now < gate.drainExpectedUntil, session: lease.session.id))
         }
     }
 
     /// Ends a call. `unused` bytes of its allowance are given back.
-    func leave(_ pass: Pass, unused: UInt64 = 0) {
+    func leave(_ pass: WritePass, unused: UInt64 = 0) {
         let isAwaited = state.withLock { state -> Bool in
             state.calls -= 1
             guard pass.volume != .none else { return state.isRefreshing }
@@ -213,14 +212,10 @@ final class WriteLeases: Sendable {
         -> (WriteLease, ClientSession)?
     {
         let session = try masters.session(deadline)
-        do throws(FileError) {
-            let reply = try masters.sendChange(.volume(change), session: session, deadline) {}
+        return try session.unlessEnded { () throws(FileError) in
+            let reply = try masters.send(.volume(change), in: session, deadline)
             guard case .leased(let grant) = try reply.annotatedOutcome().outcome else { throw .io }
-            routes.learn(grant.sets)
             return (grant, session)
-        } catch {
-            guard error == .io, session.isDead else { throw error }
-            return nil
         }
     }
 

@@ -1,13 +1,13 @@
 // One session at the masters, and the state that ends with it.
 
-import Base
-import Caching
+package import Base
+import ClientPure
 import Platform
 import Synchronization
 
 /// One session at the masters (M12). Files belong to the session that opened them.
-final class ClientSession: Sendable {
-    let id: SessionID
+package final class ClientSession: Sendable {
+    package let id: SessionID
     private let dead = Atomic<Bool>(false)
     private let format = Atomic<UInt16>(0)
     private let askedFormat = Atomic<Bool>(false)
@@ -16,17 +16,32 @@ final class ClientSession: Sendable {
     private let fences = Atomic<UInt64>(0)
     /// The sequence numbers of its changes.
     let window = Monitor(RequestWindow(bound: Limits.repliesPerSession))
-    let extends = ExtendQueue()
-    let permits = Permits()
+    package let extends = ExtendQueue()
+    package let permits = Permits()
 
-    init(id: SessionID) { self.id = id }
+    package init(id: SessionID) { self.id = id }
     /// The session has ended at the masters, which execute none of its requests any more.
-    var isDead: Bool { dead.load(ordering: .acquiring) }
-    func die() { dead.store(true, ordering: .releasing) }
+    package var isDead: Bool { dead.load(ordering: .acquiring) }
+    package func die() { dead.store(true, ordering: .releasing) }
+
+    /// Runs requests in this session. Returns nil if they have failed because it has ended.
+    @discardableResult package func unlessEnded<Value>(_ requests: () throws(FileError) -> Value)
+        throws(FileError) -> Value?
+    {
+        do throws(FileError) {
+            return try requests()
+        } catch {
+            guard error == .io, isDead else { throw error }
+            return nil
+        }
+    }
+
     /// Whether all masters support leases and delegations in batches, and delegations of files.
-    var supportsGrants: Bool { format.load(ordering: .relaxed) >= Feature.fileDelegations.format }
-    func supports(format: UInt16) -> Bool { self.format.load(ordering: .relaxed) >= format }
-    var hasAskedFormat: Bool { askedFormat.load(ordering: .acquiring) }
+    package var supportsGrants: Bool {
+        format.load(ordering: .relaxed) >= Feature.fileDelegations.format
+    }
+    package func supports(format: UInt16) -> Bool { self.format.load(ordering: .relaxed) >= format }
+    package var hasAskedFormat: Bool { askedFormat.load(ordering: .acquiring) }
     func learn(format: UInt16) {
         self.format.max(format, ordering: .relaxed)
         askedFormat.store(true, ordering: .releasing)
@@ -35,11 +50,11 @@ final class ClientSession: Sendable {
     /// A version of the fence list that contains its predecessors and the earlier holders of its
     /// locks, or 0. The masters do not wait for a set that they cannot reach, so its primary must
     /// refuse writes until it has that list.
-    var fenceVersion: UInt64 { fences.load(ordering: .acquiring) }
-    func learn(fenceVersion: UInt64) { fences.max(fenceVersion, ordering: .releasing) }
+    package var fenceVersion: UInt64 { fences.load(ordering: .acquiring) }
+    package func learn(fenceVersion: UInt64) { fences.max(fenceVersion, ordering: .releasing) }
 
     /// Whether the session cannot have expired yet. Delegations count only while this holds.
-    func hasLease(at now: Instant) -> Bool {
+    package func hasLease(at now: Instant) -> Bool {
         !isDead && now.nanoseconds < leaseEnd.load(ordering: .acquiring)
     }
     /// The masters renewed the session after `sent`. Their clock may run an eighth faster (M14).
@@ -48,7 +63,7 @@ final class ClientSession: Sendable {
     }
 
     /// The send time of the last request that the masters answered in this session.
-    var aliveAt: Instant { Instant(nanoseconds: alive.load(ordering: .acquiring)) }
+    package var aliveAt: Instant { Instant(nanoseconds: alive.load(ordering: .acquiring)) }
     func live(at sent: Instant) {
         alive.max(sent.nanoseconds, ordering: .releasing)
     }

@@ -1,4 +1,4 @@
-// The types of the client's interface: the target cell, options, errors and cancellation.
+// The types of the client's interface: the target cell, open options, errors and cancellation.
 
 package import Base
 import Synchronization
@@ -7,6 +7,8 @@ package import Wire
 
 /// One master of a cell, and its address.
 package struct MasterTarget: Hashable, Listed {
+    package typealias Observer = @Sendable ([MasterTarget]) -> Void
+
     /// Nil accepts any master at the address.
     package var id: MasterID?
     package var address: PeerAddress
@@ -41,7 +43,7 @@ package enum AccessRule: Hashable, Sendable {
 
     private static let day = Interval.seconds(86_400)
 
-    func wants(_ found: Attributes, now: Timestamp) -> Bool {
+    package func wants(_ found: Attributes, now: Timestamp) -> Bool {
         switch self {
         case .never: false
         case .always: true
@@ -49,44 +51,6 @@ package enum AccessRule: Hashable, Sendable {
             found.accessed <= found.modified || found.accessed <= found.changed
                 || now - found.accessed >= Self.day
         }
-    }
-}
-
-/// The settings of a client.
-package struct ClientOptions: Sendable {
-    package typealias MasterObserver = @Sendable ([MasterTarget]) -> Void
-
-    /// Names the session in the cell's status, at most 300 bytes.
-    package var label: String
-    /// The size of the block cache, in uncompressed bytes.
-    package var cacheBytes: Int
-    /// The limit on unacknowledged writes, in uncompressed bytes. Writers wait beyond it.
-    package var writeBufferBytes: Int
-    /// Replaces the two sizes above with memory that other clients of the cell share.
-    package var memory: ClientMemory?
-    /// Operations give up with `FileError.timedOut` after this; nil waits for ever (hard mount).
-    package var deadline: Interval?
-    /// The timeout of file operations. It defaults to `deadline`.
-    package var fileDeadline: Interval?
-    /// Whether the client requests directory delegations and journals its changes (K1).
-    package var usesJournal: Bool
-    package var accessRule: AccessRule
-    /// Where a mount keeps the state that its successor needs.
-    package var recovery: RecoveryLog?
-    /// Receives each new list of masters, one call at a time. It must not block.
-    package var didLearnMasters: MasterObserver?
-
-    package init(
-        label: String, cacheBytes: Int = 64 << 20, writeBufferBytes: Int = 64 << 20,
-        deadline: Interval? = nil, usesJournal: Bool = false, accessRule: AccessRule = .never
-    ) {
-        self.label = label
-        self.cacheBytes = cacheBytes
-        self.writeBufferBytes = writeBufferBytes
-        self.deadline = deadline
-        fileDeadline = deadline
-        self.usesJournal = usesJournal
-        self.accessRule = accessRule
     }
 }
 
@@ -126,15 +90,6 @@ package final class Cancellation: Sendable {
         checkedAt.store(now.nanoseconds, ordering: .relaxed)
         if hasLeft() { cancel() }
         return isCancelled
-    }
-}
-
-extension InodeFlags {
-    /// Whether these flags forbid an open with the options.
-    func forbids(_ options: OpenOptions) -> Bool {
-        let isWritten = options.write || options.truncate
-        if contains(.immutable) { return isWritten }
-        return contains(.appendOnly) && (isWritten && !options.append || options.truncate)
     }
 }
 

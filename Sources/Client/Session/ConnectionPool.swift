@@ -8,24 +8,28 @@
 //     permits and sequence numbers are part of each request, and no server becomes a suspect.
 //  4. Callbacks and the connector run without the lock.
 
-import Base
-import Caching
+package import Base
+package import ClientPure
 import Platform
-import Transport
-import Wire
+package import Transport
+package import Wire
 
 /// Sends requests to chunk servers. Safe on any thread, including event loops.
-final class ConnectionPool: Sendable {
-    enum Purpose: Hashable { case reading, writing }
-    typealias Receive = @Sendable (Result<Frame, TransportError>) -> Void
+package final class ConnectionPool: Sendable {
+    package enum Purpose: Hashable { case reading, writing }
+    package typealias Receive = @Sendable (Result<Frame, TransportError>) -> Void
 
     /// Replaces a request on a connection whose protocol version is below `version`.
-    struct Fallback {
+    package struct Fallback {
         let version: UInt16
-        let frame: @Sendable () -> Frame
+        package let frame: @Sendable () -> Frame
+
+        package init(version: UInt16, frame: @escaping @Sendable () -> Frame) {
+            (self.version, self.frame) = (version, frame)
+        }
 
         /// An older server closes the connection at an unknown request. It refuses this one.
-        static func invalidWrite(before feature: Feature) -> Fallback {
+        package static func invalidWrite(before feature: Feature) -> Fallback {
             Fallback(version: feature.version) { Frame(kind: .writeRequest, head: []) }
         }
     }
@@ -86,11 +90,11 @@ final class ConnectionPool: Sendable {
     private static let probe = Frame(kind: .readRequest, head: [])
 
     private let connector: any ServerConnector
-    let reachability: Reachability
+    package let reachability: Reachability
     private let state: Monitor<State>
     private let timer = BackgroundThreads()
 
-    init(connector: any ServerConnector, reachability: Reachability) {
+    package init(connector: any ServerConnector, reachability: Reachability) {
         self.connector = connector
         self.reachability = reachability
         state = Monitor(State(slots: ConnectionSlots(capacity: connector.connectionLimit)))
@@ -99,7 +103,7 @@ final class ConnectionPool: Sendable {
     /// Sends a request to the server of a disk; `receive` gets each reply up to the last, or an
     /// error, on any thread. The latency of a request that `isMeasured` counts for the disk.
     /// Unless it `isUrgent`, the request leaves with the next one to that server.
-    func start(
+    package func start(
         _ frame: Frame, to location: DiskLocation, for purpose: Purpose,
         _ timeouts: RequestTimeouts, isMeasured: Bool = true, fallback: Fallback? = nil,
         isUrgent: Bool = true, receive: @escaping Receive
@@ -136,14 +140,14 @@ final class ConnectionPool: Sendable {
     }
 
     /// The recent latency of reads from a disk; zero if it is not known.
-    func readLatency(of location: DiskLocation) -> Interval {
+    package func readLatency(of location: DiskLocation) -> Interval {
         let key = Key(server: location.server, address: location.address, purpose: .reading)
         return state.withLock { $0.byKey[key]?.watch.latency }?.estimate(at: BootClock.now())
             ?? .zero
     }
 
     /// Ends every connection and every request.
-    func close() {
+    package func close() {
         let steps = state.withLock { state -> [Step] in
             state.isClosed = true
             return state.byID.sorted { $0.key < $1.key }.flatMap {

@@ -1,25 +1,25 @@
 // How long a call may wait. A waiting call checks its cancellation every 100 ms.
 
-import Base
-import Caching
+package import Base
+import ClientPure
 package import Platform
 
 /// The deadline and the cancellation of one call.
-struct Deadline {
+package struct Deadline {
     /// A call notices its cancellation within this time. A shorter call is never interrupted.
-    static let poll = Interval.poll
+    package static let poll = Interval.poll
 
     /// Nil: no time limit.
-    let end: Instant?
+    package let end: Instant?
     private let cancellation: Cancellation?
-    let begin = BootClock.now()
+    package let begin = BootClock.now()
 
-    init(at end: Instant?, cancellation: Cancellation? = nil) {
+    package init(at end: Instant?, cancellation: Cancellation? = nil) {
         self.end = end
         self.cancellation = cancellation
     }
-    init(_ length: Interval) { self.init(at: BootClock.now() + length) }
-    init(_ length: Interval?, _ cancellation: Cancellation?) {
+    package init(_ length: Interval) { self.init(at: BootClock.now() + length) }
+    package init(_ length: Interval?, _ cancellation: Cancellation?) {
         self.init(at: length.map { BootClock.now() + $0 }, cancellation: cancellation)
     }
 
@@ -31,19 +31,21 @@ struct Deadline {
     }
 
     /// Limits the timeout of one attempt to the remaining time.
-    func bounded(_ interval: Interval) -> Interval {
+    package func bounded(_ interval: Interval) -> Interval {
         guard let end else { return interval }
         return max(.milliseconds(1), min(interval, end - BootClock.now()))
     }
     /// The deadline of one step of the call.
-    func within(_ interval: Interval) -> Deadline { Deadline(bounded(interval), cancellation) }
+    package func within(_ interval: Interval) -> Deadline {
+        Deadline(bounded(interval), cancellation)
+    }
     /// Errors: interrupted, timedOut.
-    func check() throws(FileError) {
+    package func check() throws(FileError) {
         if isCancelled { throw .interrupted }
         if let end, BootClock.now() >= end { throw .timedOut }
     }
     /// Sleeps. Errors as `check`.
-    func pause(_ interval: Interval) throws(FileError) {
+    package func pause(_ interval: Interval) throws(FileError) {
         let wakeUp = BootClock.now() + interval
         while true {
             try check()
@@ -56,7 +58,7 @@ struct Deadline {
 
 extension Interval {
     /// This pause with a random deviation.
-    var jittered: Interval { jittered(by: Host.random()) }
+    package var jittered: Interval { jittered(by: Host.random()) }
 }
 
 extension Host {
@@ -66,7 +68,7 @@ extension Host {
 
 extension Monitor {
     /// Waits until `body` returns a value. Errors: interrupted, timedOut.
-    func wait<Result>(
+    package func wait<Result>(
         _ deadline: Deadline, _ body: (inout State) -> Result?
     ) throws(FileError) -> Result {
         try wait(for: body) { () throws(FileError) in

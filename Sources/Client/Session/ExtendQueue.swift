@@ -6,9 +6,8 @@
 //  2. Each file has its own result. If the sender gives up, the other files of its batch join the
 //     next one.
 
-import Base
+package import Base
 import Platform
-import Wire
 
 /// One batch. The first thread to join sends it; the others wait for the reply.
 private final class ExtendChange: Sendable {
@@ -50,7 +49,7 @@ private final class ExtendChange: Sendable {
 }
 
 /// The pending commits of one session.
-final class ExtendQueue: Sendable {
+package final class ExtendQueue: Sendable {
     /// A batch waits if this many flushes are expected, but for at most `longest`.
     private static let worthwhile = 4
     private static let longest = Interval.milliseconds(2)
@@ -72,7 +71,7 @@ final class ExtendQueue: Sendable {
     private let state = Monitor(State(), rank: .table)
 
     /// Runs `body`, which sends a file's data, and counts the file as expected meanwhile.
-    func expecting<Result>(
+    package func expecting<Result>(
         _ body: () throws(FileError) -> Result
     ) throws(FileError) -> Result {
         state.withLock { $0.coming += 1 }
@@ -82,7 +81,7 @@ final class ExtendQueue: Sendable {
 
     /// Commits one file. `send` sends a batch, and returns a result for each file. Errors: those of
     /// `send`, interrupted, timedOut.
-    func submit(
+    package func submit(
         _ file: FileEnd, _ deadline: Deadline,
         send: ([FileEnd]) throws(FileError) -> [FileEndOutcome]
     ) throws(FileError) -> FileEndOutcome {

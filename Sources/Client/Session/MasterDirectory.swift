@@ -13,11 +13,11 @@ package import Wire
 struct MasterDirectory {
     private let configured: [MasterTarget]
     private var targets: [MasterTarget] { didSet { didLearn?(targets) } }
-    private let didLearn: ClientOptions.MasterObserver?
+    private let didLearn: MasterTarget.Observer?
     private var membership = Membership.none
     private var index = 0
 
-    init(_ configured: [MasterTarget], didLearn: ClientOptions.MasterObserver? = nil) {
+    init(_ configured: [MasterTarget], didLearn: MasterTarget.Observer? = nil) {
         (self.configured, self.didLearn) = (configured, didLearn)
         targets = configured
     }
@@ -54,7 +54,8 @@ extension Dialer {
         self.init(credentials: Self.client(of: cell, keys), loops: Self.clientLoops)
     }
     /// The same, but a failure to start a thread is an error.
-    static func start(clientOf cell: CellID, _ keys: KeyRing) throws(ClientError) -> Dialer {
+    package static func start(clientOf cell: CellID, _ keys: KeyRing) throws(ClientError) -> Dialer
+    {
         do throws(ThreadError) {
             return try Dialer(starting: client(of: cell, keys))
         } catch {
@@ -85,7 +86,7 @@ extension MasterTarget {
             defer { connection.close() }
             let hasVote = connection.version >= Feature.hostFacts.version
             let request = MetadataRequest(
-                session: .none, query: hasVote ? .cell(.master) : .masters)
+                session: .none, query: hasVote ? .admin(.cell(.master)) : .read(.masters))
             let frame = try connection.call(request.frame(), timeout: Limits.requestTimeout)
             reply = try? MetadataReply(frame)
         } catch {

@@ -6,16 +6,16 @@
 //  2. A change is resent in another session only if no attempt can have been executed.
 //  3. While no leader answers, all threads together make attempts at the pace of `LeaderSearch`.
 
-import Base
-import Caching
+package import Base
+import ClientPure
 import Logging
 import Platform
 import Synchronization
-import Transport
-import Wire
+package import Transport
+package import Wire
 
 /// The connection to the leader, and the current `ClientSession`.
-final class MasterSession: Sendable {
+package final class MasterSession: Sendable {
     private struct State {
         var masters: MasterDirectory
         var connections: [MasterTarget: any ServerConnection] = [:]
@@ -56,7 +56,7 @@ final class MasterSession: Sendable {
     private static let searchPause = Interval.milliseconds(100)
 
     /// The deadline of an optional query. A master that misses it does not count as failed.
-    static let briefTimeout = Interval.milliseconds(250)
+    package static let briefTimeout = Interval.milliseconds(250)
     private static let reachTry = Interval.seconds(1)
     private static let retryReason =
         "another client holds the file or directory (see `martlet client list`), "
@@ -66,52 +66,57 @@ final class MasterSession: Sendable {
     private let connector: any ServerConnector
     private let state: Monitor<State>
     private let search = Monitor(LeaderSearch())
-    let waits = WaitLog()
-    let recovery: RecoveryLog?
+    package let waits = WaitLog()
+    let sets = KnownSets()
+    package let recovery: RecoveryLog?
     /// Whether the client uses a client key instead of the cell key.
-    let isRestricted: Bool
+    package let isRestricted: Bool
     private let key = Mutex<ClientKey?>(nil)
     /// The rights of a restricted client's key, known after `reach`.
-    var ownKey: ClientKey? { isRestricted ? key.withLock { $0 } : nil }
+    package var ownKey: ClientKey? { isRestricted ? key.withLock { $0 } : nil }
 
-    init(masters: [MasterTarget], options: ClientOptions, connector: any ServerConnector) {
-        recovery = options.recovery
+    /// `didLearn` receives each new list of masters.
+    package init(
+        masters: [MasterTarget], label: String, recovery: RecoveryLog?,
+        connector: any ServerConnector, didLearn: MasterTarget.Observer?
+    ) {
+        (self.label, self.recovery) = (label, recovery)
         isRestricted = connector.isRestricted
-        state = Monitor(State(masters: MasterDirectory(masters, didLearn: options.didLearnMasters)))
-        label = options.label
+        state = Monitor(State(masters: MasterDirectory(masters, didLearn: didLearn)))
         self.connector = connector
     }
 
     /// Changes whenever there may be a new leader.
-    var leaderChanges: Int { state.withLock { $0.leaderChanges } }
+    package var leaderChanges: Int { state.withLock { $0.leaderChanges } }
 
     /// The error of the last failed attempt to reach a master.
-    var lastError: TransportError? { state.withLock { $0.lastError } }
+    package var lastError: TransportError? { state.withLock { $0.lastError } }
 
     /// The mtime for a write that begins now. It follows the local wall clock, with which callers
     /// compare it. That clock may be wrong, so the leader's last reported time bounds it.
-    func writeTime() -> Timestamp {
+    package func writeTime() -> Timestamp {
         let time = state.withLock { $0.time }
         let now = BootClock.now()
         let latest = time.leader + (now - time.asked)
         return max(time.leader + (now - time.came), min(WallClock.now(), latest))
     }
 
-    var liveSession: ClientSession? {
+    package var liveSession: ClientSession? {
         state.withLock { state in
             guard let session = state.session, !session.isDead else { return nil }
             return session
         }
     }
 
-    func reach(_ deadline: Deadline) throws(FileError) {
+    package func reach(_ deadline: Deadline) throws(FileError) {
         state.withLock { $0.lastError = nil }
         while true {
             let wait = Deadline(deadline.bounded(Self.reachTry))
             do throws(FileError) {
-                _ = try sendQuery(.statistics, wait)
-                if isRestricted, case .keys(let keys) = try sendQuery(.keys, wait) {
-                    key.withLock { $0 = keys.first }
+                _ = try ask(.statistics(), wait)
+                if isRestricted {
+                    let own = try ask(.keys(), wait).first
+                    key.withLock { $0 = own }
                 }
                 return
             } catch {
@@ -124,9 +129,20 @@ final class MasterSession: Sendable {
     }
 
     /// Sends a query in `session`, or in the live session if there is one.
-    func sendQuery(
-        _ query: MetadataQuery, session: ClientSession? = nil, _ deadline: Deadline
-    ) throws(FileError) -> MetadataReply {
+    package func ask<Reply>(
+        _ query: Query<Reply>, in session: ClientSession? = nil, _ deadline: Deadline
+    )
+        throws(FileError) -> Reply
+    {
+        guard let reply = try query.decode(send(query.message, in: session, deadline)) else {
+            throw .io
+        }
+        return reply
+    }
+
+    private func send(_ query: MetadataQuery, in session: ClientSession?, _ deadline: Deadline)
+        throws(FileError) -> MetadataReply
+    {
         // With its session, a client may query its own delegated directories.
         let asking = session ?? liveSession
         let request = MetadataRequest(session: asking?.id ?? SessionID.none, query: query)
@@ -137,14 +153,14 @@ final class MasterSession: Sendable {
         throw session == nil && isRestricted ? .accessDenied : .io
     }
 
-    /// Sends a query asynchronously, if the leader is connected. `completion` receives the reply,
-    /// or nil. A query that is not urgent waits up to 50 ms for the next request.
-    func post(
-        _ query: MetadataQuery, session: ClientSession, isUrgent: Bool = false,
+    /// Sends a call asynchronously, if the leader is connected. `completion` receives the reply, or
+    /// nil. A call that is not urgent waits up to 50 ms for the next request.
+    package func post(
+        _ call: SessionCall, in session: ClientSession, isUrgent: Bool = false,
         _ completion: @escaping @Sendable (MetadataReply?) -> Void = { _ in }
     ) {
         guard let path = state.withLock({ $0.path }) else { return completion(nil) }
-        let request = MetadataRequest(session: session.id, query: query)
+        let request = MetadataRequest(session: session.id, query: .session(call))
         path.connection.start(
             path.address(request.frame()), timeout: Limits.requestTimeout, isUrgent: isUrgent,
             isLast: { _ in true },
@@ -153,9 +169,9 @@ final class MasterSession: Sendable {
 
     /// Sends a change in `session`, or in the live session. `prepare` runs before the change gets
     /// its sequence number.
-    func sendChange(
-        _ change: Change, session wanted: ClientSession?, _ deadline: Deadline,
-        prepare: () throws(FileError) -> Void
+    package func send(
+        _ change: Change, in wanted: ClientSession?, _ deadline: Deadline,
+        prepare: () throws(FileError) -> Void = { () throws(FileError) in }
     ) throws(FileError) -> MetadataReply {
         while true {
             let session: ClientSession
@@ -182,7 +198,7 @@ final class MasterSession: Sendable {
     }
 
     /// Returns the live session, and opens one if there is none.
-    func session(_ deadline: Deadline) throws(FileError) -> ClientSession {
+    package func session(_ deadline: Deadline) throws(FileError) -> ClientSession {
         let known = try state.wait(deadline) { state -> ClientSession?? in
             if let session = state.session, !session.isDead { return session }
             if state.isOpening { return nil }
@@ -211,11 +227,23 @@ final class MasterSession: Sendable {
         return session
     }
 
+    /// Runs `body` in the live session, and again in a new one whenever its session ends first.
+    package func inSession<Value>(
+        _ deadline: Deadline, _ body: (ClientSession) throws(FileError) -> Value
+    ) throws(FileError) -> Value {
+        while true {
+            let session = try session(deadline)
+            if let value = try session.unlessEnded({ () throws(FileError) in try body(session) }) {
+                return value
+            }
+        }
+    }
+
     /// While the session is pinned, no new one replaces it after its end.
-    func pin(_ isPinned: Bool) { state.withLock { $0.isPinned = isPinned } }
+    package func pin(_ isPinned: Bool) { state.withLock { $0.isPinned = isPinned } }
 
     /// Whether a padded probe returns from the current master. An older one cannot be tested.
-    func passesLargePackets() -> Bool {
+    package func passesLargePackets() -> Bool {
         guard let connection = state.withLock({ $0.path })?.connection else { return false }
         guard connection.version >= Feature.pathProbes.version else { return true }
         let probe = PathProbe(.test, server: ServerID(rawValue: 0)).frame()
@@ -224,9 +252,11 @@ final class MasterSession: Sendable {
     }
 
     /// Renews the session. Returns the orphans that the leader lists as open in it.
-    func renew(_ session: ClientSession, _ deadline: Deadline) throws(FileError) -> [InodeID] {
+    package func renew(_ session: ClientSession, _ deadline: Deadline) throws(FileError)
+        -> [InodeID]
+    {
         let asked = BootClock.now()
-        let reply = try sendChange(.renewSession, session: session, deadline) {}
+        let reply = try send(.renewSession, in: session, deadline)
         guard case .outcome(.orphans(let inodes, let time)) = reply else { return [] }
         state.withLock { $0.time = (time, asked, BootClock.now()) }
         session.extendLease(from: asked)
@@ -234,11 +264,10 @@ final class MasterSession: Sendable {
     }
 
     /// Queries the format of the masters' log, which decides what the session may request.
-    func learnFormat(_ session: ClientSession, _ deadline: Deadline) throws(FileError) {
+    package func learnFormat(_ session: ClientSession, _ deadline: Deadline) throws(FileError) {
         guard !session.supports(format: Feature.newestFormat) else { return }
         do throws(FileError) {
-            let reply = try sendQuery(.format, session: session, deadline)
-            if case .format(let format) = reply { session.learn(format: format) }
+            session.learn(format: try ask(.format(), in: session, deadline))
         } catch {
             // The leader runs an older release.
             guard error == .notSupported else { throw error }
@@ -247,7 +276,8 @@ final class MasterSession: Sendable {
     }
 
     /// The remover, if all masters can record it.
-    func recordable(_ remover: Remover?, _ deadline: Deadline) throws(FileError) -> Remover? {
+    package func recordable(_ remover: Remover?, _ deadline: Deadline) throws(FileError) -> Remover?
+    {
         guard remover != nil else { return nil }
         let session = try session(deadline)
         if !session.hasAskedFormat { try learnFormat(session, deadline) }
@@ -255,13 +285,13 @@ final class MasterSession: Sendable {
     }
 
     /// Updates the membership, so that the client can follow a replacement of all masters (M17).
-    func refresh(_ deadline: Deadline) throws(FileError) {
-        guard case .masters(let view) = try sendQuery(.masters, deadline) else { return }
-        state.update { $0.masters.learn(view.membership) }
+    package func refresh(_ deadline: Deadline) throws(FileError) {
+        let membership = try ask(.membership(), deadline)
+        state.update { $0.masters.learn(membership) }
     }
 
     /// Closes all connections and shuts the connector down.
-    func close() {
+    package func close() {
         for connection in state.withLock({ Array($0.connections.values) }) { connection.close() }
         connector.shutDown()
     }
@@ -355,7 +385,8 @@ extension MasterSession {
         var withdrawnAt: Instant?
         func withdraw() {
             withdrawnAt = BootClock.now()
-            let notice = MetadataRequest(session: request.session, query: .withdraw(request.number))
+            let notice = MetadataRequest(
+                session: request.session, query: .session(.withdraw(request.number)))
             connection.start(
                 path.address(notice.frame()), timeout: Limits.requestTimeout, isUrgent: true,
                 isLast: { _ in true }, receive: { _ in })
@@ -390,7 +421,7 @@ extension MasterSession {
         }
     }
 
-    /// Decodes a reply, and keeps the fence version and the permits that came with it.
+    /// Decodes a reply, and keeps the fence version, the permits and the sets that came with it.
     private func decode(_ frame: Frame, in session: SessionID) throws(TransportError)
         -> MetadataReply
     {
@@ -400,9 +431,12 @@ extension MasterSession {
                 if let live = liveSession, live.id == session { live.learn(fenceVersion: version) }
                 reply = grant
             }
-            guard case .permitted(let permits, let answer) = reply else { return reply }
-            if let live = liveSession, live.id == session { live.permits.learn(permits) }
-            return answer
+            if case .permitted(let permits, let answer) = reply {
+                if let live = liveSession, live.id == session { live.permits.learn(permits) }
+                reply = answer
+            }
+            sets.learn(from: reply)
+            return reply
         } catch {
             throw .closed("cannot decode the reply: \(error)")
         }
@@ -514,18 +548,6 @@ extension Refused.Reason {
         switch self {
         case .version, .otherCell, .wrongKey: true
         case .overloaded, .badFrame, .duplicateIdentity: false
-        }
-    }
-}
-
-extension MetadataReply {
-    /// The outcome, with the leader's notes if it has added any. Errors: io (another reply).
-    func annotatedOutcome() throws(FileError) -> (outcome: Outcome, notes: ReplyNotes) {
-        switch self {
-        case .outcome(let outcome): (outcome, ReplyNotes())
-        case .annotated(let outcome, let notes): (outcome, notes)
-        case .volume(.overlay(let file, let layout, _)): (.opened(file, layout), ReplyNotes())
-        default: throw .io
         }
     }
 }

@@ -1,18 +1,18 @@
 // The permits with which a restricted client accesses chunks (S13). Most arrive with the reply that
 // names their chunk; the others are requested. A client with the cell key needs none.
 
-import Base
+package import Base
 import Platform
 import Synchronization
-import Wire
+package import Wire
 
 /// The permits of one session. Safe from any thread.
-final class Permits: Sendable {
+package final class Permits: Sendable {
     /// The cache is emptied at this size. Missing permits are requested again.
     private static let most = 65_536
     private let known = Mutex<[ChunkID: (permit: Permit, came: Instant)]>([:])
 
-    func learn(_ permits: [Permit]) {
+    package func learn(_ permits: [Permit]) {
         let now = BootClock.now()
         known.withLock { known in
             if known.count >= Self.most { known = [:] }
@@ -20,7 +20,7 @@ final class Permits: Sendable {
         }
     }
     /// Drops permits that a chunk server has refused.
-    func forget(_ chunks: [ChunkID]) {
+    package func forget(_ chunks: [ChunkID]) {
         known.withLock { known in for chunk in chunks { known[chunk] = nil } }
     }
     /// Returns a permit that will still be valid when a server checks it.
@@ -33,7 +33,7 @@ final class Permits: Sendable {
 
 extension MasterSession {
     /// The cached permits for a request on these chunks. Nil: they must be requested first.
-    func cachedPermits(
+    package func cachedPermits(
         _ wanted: Rights, on chunks: some Sequence<ChunkID>, _ session: ClientSession
     ) -> [Permit]? {
         guard isRestricted else { return [] }

@@ -3,11 +3,11 @@
 // A request timeout does not prove that, because a primary may hold a write while it waits for a
 // backup. A failed request therefore only makes the server a suspect, and a new connection decides.
 
-import Base
+package import Base
 import Platform
 import Wire
 
-final class Reachability: Sendable {
+package final class Reachability: Sendable {
     private struct Suspect {
         var location: DiskLocation
         var failedAt: Instant
@@ -22,7 +22,7 @@ final class Reachability: Sendable {
     private let connector: any ServerConnector
     private let suspects = Monitor<[ServerID: Suspect]>([:])
 
-    init(connector: any ServerConnector) { self.connector = connector }
+    package init(connector: any ServerConnector) { self.connector = connector }
 
     func suspect(_ location: DiskLocation) {
         let now = BootClock.now()
@@ -35,18 +35,18 @@ final class Reachability: Sendable {
         }
     }
 
-    var unreachable: Set<ServerID> {
+    package var unreachable: Set<ServerID> {
         suspects.withLock {
             $0.isEmpty ? [] : Set($0.lazy.filter(\.value.isUnreachable).map(\.key))
         }
     }
 
-    func isUnreachable(_ server: ServerID) -> Bool {
+    package func isUnreachable(_ server: ServerID) -> Bool {
         suspects.withLock { $0[server]?.isUnreachable ?? false }
     }
 
     /// Tries to connect to each suspect, and waits briefly for the results.
-    func probe() {
+    package func probe() {
         let now = BootClock.now()
         let due = suspects.withLock { suspects in
             suspects = suspects.filter { now - $0.value.failedAt < Self.memory }

@@ -43,7 +43,7 @@ package final class RecoveryLog: @unchecked Sendable {
     /// The records of the predecessors, until `takeInheritance`.
     private let inheritance: Mutex<[(entry: Entry, record: RecoveryRecord)]>
     /// 0 in the process that has created the mount.
-    let generation: UInt64
+    package let generation: UInt64
     package var hasPredecessor: Bool { generation > 0 }
 
     /// Opens a log. New memory must contain zeros. No predecessor may still be writing to it.
@@ -106,13 +106,13 @@ package final class RecoveryLog: @unchecked Sendable {
     }
 
     /// Returns the records that earlier processes have left, once.
-    func takeInheritance() -> [(entry: Entry, record: RecoveryRecord)] {
+    package func takeInheritance() -> [(entry: Entry, record: RecoveryRecord)] {
         inheritance.withLock { exchange(&$0, with: []) }
     }
 
     // MARK: Writing
 
-    func add(_ record: RecoveryRecord) -> Entry {
+    package func add(_ record: RecoveryRecord) -> Entry {
         state.withLock { state in
             guard let cell = state.free.popLast() ?? nextUnusedCell() else {
                 header(.missingRecords).pointee.add(1, ordering: .releasing)
@@ -136,12 +136,12 @@ package final class RecoveryLog: @unchecked Sendable {
     }
 
     /// Leaves the removal of a record to a sync's report, if there is one.
-    func remove(_ entry: Entry, after report: SyncReport?) {
+    package func remove(_ entry: Entry, after report: SyncReport?) {
         if let report { report.records.append(entry) } else { remove(entry) }
     }
 
     /// Adds, replaces or removes the record of an entry.
-    func set(_ entry: inout Entry, to record: RecoveryRecord?) {
+    package func set(_ entry: inout Entry, to record: RecoveryRecord?) {
         remove(exchange(&entry, with: record.map(add) ?? .none))
     }
 
@@ -149,7 +149,7 @@ package final class RecoveryLog: @unchecked Sendable {
         add(.alias(node: node, parent: parent))
     }
 
-    func noteDirectory(_ inode: InodeID, at place: NamePlace) {
+    package func noteDirectory(_ inode: InodeID, at place: NamePlace) {
         let cell = Int32(1 + inode.rawValue % UInt64(Self.directoryCells))
         state.withLock { state in
             publish(0, in: cell)

@@ -1,9 +1,9 @@
 // The records of the recovery log (docs/FORMATS.md). Every later release must read them.
 
-import Base
+package import Base
 
 /// One fact that the successor of a mount process needs.
-enum RecoveryRecord: Equatable {
+package enum RecoveryRecord: Equatable {
     /// A session that may be live.
     case session(SessionID, nonce: UInt64)
     /// The process has stored all its changes, and makes no more.
@@ -36,16 +36,25 @@ enum RecoveryRecord: Equatable {
 }
 
 /// A handle that the kernel has, or is about to receive.
-struct HandleRecord: Equatable {
-    let number: UInt64
-    let inode: InodeID
-    let options: OpenOptions
-    let isDirect: Bool
+package struct HandleRecord: Equatable {
+    package let number: UInt64
+    package let inode: InodeID
+    package let options: OpenOptions
+    package let isDirect: Bool
     /// The kernel's number of the request that opened it.
-    let request: UInt64
+    package let request: UInt64
     /// The number of the file's errors that a flush and a write have returned.
-    var flushReported: UInt64
-    var writeReported: UInt64
+    package var flushReported: UInt64
+    package var writeReported: UInt64
+
+    package init(
+        number: UInt64, inode: InodeID, options: OpenOptions, isDirect: Bool, request: UInt64,
+        flushReported: UInt64, writeReported: UInt64
+    ) {
+        (self.number, self.inode, self.options) = (number, inode, options)
+        (self.isDirect, self.request) = (isDirect, request)
+        (self.flushReported, self.writeReported) = (flushReported, writeReported)
+    }
 }
 
 extension RecoveryRecord {

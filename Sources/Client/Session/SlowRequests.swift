@@ -26,7 +26,7 @@ package enum SlowRequests {
     }
 
     /// Records a wait that has just ended. It may consist of many requests that failed quickly.
-    static func note(_ text: String, since: Instant) {
+    package static func note(_ text: String, since: Instant) {
         let end = BootClock.now()
         guard end - since >= least else { return }
         entries.withLock { entries in

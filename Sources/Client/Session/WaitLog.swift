@@ -1,14 +1,13 @@
 // Logs the server for which a request waits, and the reason, while it is still waiting.
 
-import Base
-import Logging
+package import Base
+package import Logging
 import Platform
 import Synchronization
-import Wire
 
-let clientLog = Logger(label: "martlet.client")
+package let clientLog = Logger(label: "martlet.client")
 
-final class WaitLog: Sendable {
+package final class WaitLog: Sendable {
     private static let threshold = Interval.seconds(3)
     /// The interval between two lines about the same server.
     private static let repetition = Interval.seconds(15)
@@ -16,7 +15,7 @@ final class WaitLog: Sendable {
     private let logged = Mutex(RecentTable<String, Instant>(generation: 1_024))
 
     /// Called after each failed attempt of a request that began at `since`.
-    func note(
+    package func note(
         _ request: @autoclosure () -> String, since: Instant, for server: @autoclosure () -> String,
         _ reason: @autoclosure () -> String
     ) {
@@ -37,5 +36,5 @@ final class WaitLog: Sendable {
 
 extension PeerAddress {
     /// The address for a log line.
-    var logText: String { network.isEmpty ? socket : network }
+    package var logText: String { network.isEmpty ? socket : network }
 }

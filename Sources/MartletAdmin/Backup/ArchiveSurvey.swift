@@ -1,7 +1,7 @@
 // Asks chunk servers for the metadata archives on their disks.
 
 import Base
-import Client
+import ClientSessions
 import MartletKit
 import Master
 import Platform

@@ -3,7 +3,8 @@
 // Invariant: a dump file appears complete or not at all, and replaces a file only on request.
 
 package import Base
-import Client
+import ClientAdmin
+import ClientSessions
 import Glibc
 package import MartletKit
 import Master

@@ -1,7 +1,7 @@
 // Builds a dump from the metadata archive on the chunk servers (decision 0054).
 
 package import Base
-package import Client
+package import ClientSessions
 package import MartletKit
 import Master
 import MasterState

@@ -5,7 +5,9 @@
 // answers.
 
 package import Base
-package import Client
+import Client
+import ClientAdmin
+package import ClientSessions
 import Glibc
 import Logging
 package import MartletKit

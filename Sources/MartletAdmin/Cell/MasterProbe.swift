@@ -1,7 +1,7 @@
 // Queries each master separately, to diagnose a cell that has no quorum.
 
 import Base
-package import Client
+package import ClientSessions
 package import MartletKit
 import Placement
 import Platform

@@ -1,7 +1,6 @@
 // The texts for the reasons why tasks wait and why disks are unsuitable, shared by all reports.
 
 import Base
-import Client
 import Placement
 import Wire
 

@@ -1,7 +1,6 @@
 // Describes one replica set for `info` and `explain`: its members, their state, and its task.
 
 import Base
-import Client
 import MartletKit
 import Supervisor
 import Wire

@@ -1,7 +1,7 @@
 // Unrepaired damage, by file and offset. Paths are found by a bounded walk of the tree.
 
 import Base
-import Client
+import ClientAdmin
 import MartletKit
 import Wire
 

@@ -1,7 +1,6 @@
 // The text of the health findings that are based on `CellDiagnostics`.
 
 import Base
-import Client
 import Placement
 import Wire
 

@@ -1,7 +1,7 @@
 // The health of a cell: findings with stable codes, their causes, and what to do next.
 
 import Base
-import Client
+import ClientSessions
 package import MartletKit
 import Placement
 import Platform

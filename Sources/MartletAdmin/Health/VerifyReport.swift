@@ -2,6 +2,9 @@
 
 import Base
 import Client
+import ClientAdmin
+import ClientData
+import ClientSessions
 package import MartletKit
 package import VolumeTools
 import Wire

@@ -1,7 +1,6 @@
 // Starts, follows and stops a rebalance plan, and reports on the last one.
 
 package import Base
-import Client
 package import MartletKit
 import Placement
 import Wire

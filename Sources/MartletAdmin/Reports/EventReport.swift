@@ -1,7 +1,7 @@
 // The event history that the masters keep.
 
 package import Base
-import Client
+import ClientAdmin
 package import MartletKit
 import Wire
 

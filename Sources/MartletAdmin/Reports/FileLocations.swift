@@ -1,7 +1,7 @@
 // Where the chunks of files are stored.
 
 import Base
-import Client
+import ClientAdmin
 package import MartletKit
 import Wire
 

@@ -1,7 +1,6 @@
 // The connected clients, with their keys, addresses, locks and faults.
 
 import Base
-import Client
 package import MartletKit
 import Wire
 

@@ -1,7 +1,6 @@
 // The summary of a cell: masters, chunk servers, replica sets and content.
 
 import Base
-import Client
 package import MartletKit
 import Wire
 

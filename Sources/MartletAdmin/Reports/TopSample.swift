@@ -1,7 +1,8 @@
 // The samples of `martlet top`: the load by server, operation, client and tenant.
 
 import Base
-import Client
+import ClientAdmin
+import ClientSessions
 package import MartletKit
 import Platform
 import VolumeTools

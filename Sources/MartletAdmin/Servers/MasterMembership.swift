@@ -1,7 +1,8 @@
 // Adds and removes masters, and transfers the leadership (M17).
 
 package import Base
-package import Client
+import ClientAdmin
+package import ClientSessions
 import Glibc
 package import MartletKit
 import Platform

@@ -6,6 +6,7 @@
 
 package import Base
 import Client
+import ClientSessions
 import Glibc
 package import MartletKit
 import Platform

@@ -1,7 +1,7 @@
 // The address of a cell, and how an option, a variable or a configuration file selects it.
 
 package import Base
-package import Client
+package import ClientSessions
 import Glibc
 import Platform
 import Transport

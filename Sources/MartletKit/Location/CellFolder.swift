@@ -6,7 +6,7 @@
 //  2. Paths in it are relative to DIR, so a cell may be moved while it is down.
 
 package import Base
-package import Client
+package import ClientSessions
 import Glibc
 import Transport
 import Wire

@@ -2,6 +2,7 @@
 
 package import Base
 package import Client
+import ClientSessions
 import Platform
 import Synchronization
 

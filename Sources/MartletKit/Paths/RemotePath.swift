@@ -2,6 +2,7 @@
 
 package import Base
 package import Client
+package import ClientSessions
 
 /// An absolute path in the cell.
 package struct RemotePath: Sendable {

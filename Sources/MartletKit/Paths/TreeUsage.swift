@@ -1,7 +1,6 @@
 // The total size of a directory tree.
 
 import Base
-import Client
 
 /// A file with several hard links counts once.
 package struct TreeUsage {

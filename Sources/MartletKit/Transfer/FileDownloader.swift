@@ -7,6 +7,7 @@
 
 import Base
 import Client
+import ClientSessions
 import Glibc
 import Platform
 

@@ -4,7 +4,7 @@
 //  1. Unless the transfer is stopped, each object is copied, skipped, or listed in `failures`.
 //  2. After `stop` no new work begins. Running work fails with `interrupted` and cleans up.
 
-import Client
+import ClientSessions
 import Synchronization
 
 package final class TransferProgress: Sendable {

@@ -65,16 +65,17 @@ extension MasterCore {
     private mutating func receive(_ request: ClientRequest, bytes: Int) {
         let (address, hasCellKey) = (request.address, request.address.key == 0)
         switch request.message.body {
-        case .query(.masters): context.reply(.masters(local.view(now: context.now)), to: address)
-        case .query(.cell(.master)):
+        case .query(.read(.masters)):
+            context.reply(.masters(local.view(now: context.now)), to: address)
+        case .query(.admin(.cell(.master))):
             context.reply(.cell(.master(local.view(now: context.now))), to: address)
         case _ where !isLeading: redirect(address)
-        case .query(.order(let change)) where hasCellKey:
+        case .query(.admin(.order(let change))) where hasCellKey:
             context.report("an operator asked to \(change)")
             order(change, from: address)
-        case .query(.checkpoint(let slot)) where hasCellKey:
+        case .query(.admin(.checkpoint(let slot))) where hasCellKey:
             local.checkpoints.offer(covering: slot, to: address, &context)
-        case .query(.part(let mark, let part, let offset)) where hasCellKey:
+        case .query(.admin(.part(let mark, let part, let offset))) where hasCellKey:
             let page = CheckpointPage(
                 receiver: .client(address), mark: mark, part: part, offset: offset)
             local.checkpoints.serve(page, &local.log, &context)

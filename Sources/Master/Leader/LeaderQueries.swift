@@ -61,11 +61,12 @@ extension Leader {
         _ query: MetadataQuery, of request: ClientRequest, _ local: LocalMaster,
         _ context: inout MasterContext
     ) -> MetadataReply? {
+        guard case .session(let call) = query else { return enqueue(query, of: request, &context) }
         let session = request.session
-        if query.needsSession, !context.metadata.sessions.contains(session) {
+        if call.needsSession, !context.metadata.sessions.contains(session) {
             return .outcome(.sessionDead)
         }
-        switch query {
+        switch call {
         case .close(let file): sharing.close(file, by: session)
         case .opened(let files, let isAll): sharing.reopen(files, isAll: isAll, by: session)
         case .writing(let files):
@@ -82,19 +83,23 @@ extension Leader {
         case .awaitLock(let lock, let timeout):
             sharing.awaitLock(lock, atMost: timeout, request, &requests, &context)
             return nil
-        default:
-            guard requests.hasRoomForQuery(of: request.tenant) else {
-                return .outcome(.failed(.busy))
-            }
-            var queued = QueuedQuery(request: request, query: query)
-            if let hold = sharing.register(&queued, requests, context) {
-                requests.hold(request, hold, &context)
-            } else {
-                requests.enqueue(queued)
-            }
-            return nil
+        default: return enqueue(query, of: request, &context)
         }
         return .outcome(.done)
+    }
+
+    /// Queues a query for its read index. Returns a reply only if there is no room.
+    private mutating func enqueue(
+        _ query: MetadataQuery, of request: ClientRequest, _ context: inout MasterContext
+    ) -> MetadataReply? {
+        guard requests.hasRoomForQuery(of: request.tenant) else { return .outcome(.failed(.busy)) }
+        var queued = QueuedQuery(request: request, query: query)
+        if let hold = sharing.register(&queued, requests, context) {
+            requests.hold(request, hold, &context)
+        } else {
+            requests.enqueue(queued)
+        }
+        return nil
     }
 
     private mutating func receive(
@@ -121,18 +126,18 @@ extension Leader {
     mutating func answer(
         _ queued: QueuedQuery, _ local: LocalMaster, _ context: inout MasterContext
     ) {
-        var queued = queued
+        let queued = queued.address.key == 0 ? queued : KeyCheck.confine(queued, context)
         let (session, address) = (queued.session, queued.address)
         var reply: MetadataReply
         if !queued.leases.isEmpty, let grants = sharing.grantLeases(of: queued, context) {
             reply = DirectoryGrant.reply(grants, supervisor.cluster.servers, context)
-        } else if address.key != 0, let refusal = KeyCheck.answer(&queued, &permits, &context) {
+        } else if address.key != 0, let refusal = KeyCheck.answer(queued, &permits, &context) {
             sharing.cancelOpen(queued)
             reply = refusal
-        } else if case .wanted(let backlog, _) = queued.query {
+        } else if case .session(.wanted(let backlog, _)) = queued.query {
             let isUrgent = volumes.hasRecalls(for: session, context)
             return sharing.holdPoll(queued, backlog, hasVolumeRecalls: isUrgent, &context)
-        } else if case .describe(let request) = queued.query {
+        } else if case .session(.describe(let request)) = queued.query {
             let hold = describe(request, for: queued, context)
             guard case .reply(let described) = hold else {
                 return requests.hold(queued.request, hold, &context)
@@ -145,7 +150,7 @@ extension Leader {
             do throws(FileError) { reply = try result(of: queued, local, context) } catch {
                 sharing.cancelOpen(queued)
                 reply = .outcome(.failed(error))
-                if error == .listTooLong, case .keys = queued.query {
+                if error == .listTooLong, case .read(.keys) = queued.query {
                     context.report(
                         "a key command of an older release cannot list more than "
                             + "\(ClientKey.bound) keys and fails with E2BIG; upgrade that program")
@@ -203,12 +208,12 @@ extension Leader {
             return queued.delegatedEntry(context).map { .reply(.delegated($0)) } ?? .park(conflict)
         }
         // A new leader does not know all writers until clients have confirmed their leases.
-        if case .look(let files) = queued.query, files.first?.end == FileEnd.findsWriters,
+        if case .read(.look(let files)) = queued.query, files.first?.end == FileEnd.findsWriters,
             !sharing.knowsLeases(now: context.now)
         {
             return .refuse(.retry)
         }
-        guard case .openForWriting(let file) = queued.query else { return nil }
+        guard case .session(.openForWriting(let file)) = queued.query else { return nil }
         return sharing.awaitWriters(
             of: file, by: queued.session, timeout: Limits.shareTerm, context.now)
     }
@@ -218,18 +223,23 @@ extension Leader {
     )
         throws(FileError) -> MetadataReply
     {
-        let session = queued.session
         switch queued.query {
+        case .read(let read): try result(of: read, for: queued, context)
+        case .session(let call): try result(of: call, for: queued, context)
+        case .admin(let query):
+            try CellReport(self, local, context).answer(query, to: queued.address.peer)
+        }
+    }
+
+    private mutating func result(of read: Read, for queued: QueuedQuery, _ context: MasterContext)
+        throws(FileError) -> MetadataReply
+    {
+        let session = queued.session
+        switch read {
         case .lookup(let parent, let name):
             let found = try context.metadata.tree.lookup(parent, name)
             sharing.noteLookup(of: found, by: session, now: context.now)
             return .outcome(.entry(found))
-        case .open(let file): return try open(file, for: queued, context)
-        case .openForWriting(let file):
-            guard !file.isHistorical else { throw .readOnly }
-            let reply = try open(file, for: queued, context)
-            sharing.addWriter(session, to: file, context)
-            return reply
         case .layout(let file, let first, let count):
             let layout = try context.metadata.tree.layout(file, first: first, count: count)
             return .outcome(.layout(supervisor.cluster.servers.locate(layout, context)))
@@ -237,21 +247,45 @@ extension Leader {
             return .sets(sets.compactMap { supervisor.cluster.servers.locate($0, context) })
         case .look(let files):
             return .outcome(.extended(revalidate(files: files, by: session, context)))
-        case .abandoned(let version):
-            return .abandoned(
-                try sharing.abandonedFiles(since: version, for: session, sessions, context))
-        case .downgrade(let leases, let term):
-            return .outcome(sharing.downgrade(leases, term: term, of: session, context))
         case .volume(let query):
             let key = context.metadata.keys.key(queued.address.key)
             return try volumes.answer(query, by: session, key, supervisor.cluster, context)
         case .statistics:
             let statistics = supervisor.cluster.servers.statistics(context)
             return statistics.map { .statistics($0) } ?? .outcome(.retry)
-        case .status, .map, .operations, .clients, .events, .cell:
-            return try CellReport(self, local, context).answer(
-                queued.query, to: queued.address.peer)
-        default: return try context.metadata.answer(queued.query, by: session)
+        default: return try context.metadata.answer(read, by: session)
+        }
+    }
+
+    private mutating func result(
+        of call: SessionCall, for queued: QueuedQuery, _ context: MasterContext
+    ) throws(FileError) -> MetadataReply {
+        let (session, tree) = (queued.session, context.metadata.tree)
+        switch call {
+        case .open(let file): return try open(file, for: queued, context)
+        case .openForWriting(let file):
+            guard !file.isHistorical else { throw .readOnly }
+            let reply = try open(file, for: queued, context)
+            sharing.addWriter(session, to: file, context)
+            return reply
+        case .abandoned(let version):
+            return .abandoned(
+                try sharing.abandonedFiles(since: version, for: session, sessions, context))
+        case .downgrade(let leases, let term):
+            return .outcome(sharing.downgrade(leases, term: term, of: session, context))
+        // A lease request reaches this point only if the lease was not granted.
+        case .lease(let lease):
+            if lease.name.isEmpty { return .outcome(.held(.none, .names(of: lease.directory))) }
+            let lookup = Read.lookup(parent: lease.directory, name: lease.name)
+            return try result(of: lookup, for: queued, context)
+        case .share(let inode, _, _):
+            if tree.isHeld(inode, by: session) || tree.hasDelegatedFiles(in: inode) {
+                return .outcome(.held(session, .names(of: inode)))
+            }
+            return .outcome(.entry(try tree.attributes(ofShared: inode)))
+        // A client with the cell key needs no permits.
+        case .permits: return .permits([])
+        default: throw .invalid
         }
     }
 
@@ -298,8 +332,8 @@ extension Leader {
     }
 }
 
-extension MetadataQuery {
-    /// Whether the query needs a live session, because the leader keeps per-session state for it.
+extension SessionCall {
+    /// Whether the call is refused without a live session.
     fileprivate var needsSession: Bool {
         switch self {
         case .open, .openForWriting, .writing, .awaitLock, .wanted, .abandoned: true

@@ -29,7 +29,7 @@ package struct CellReport {
         (self.leader, self.local, self.context) = (leader, local, context)
     }
 
-    @inline(never) func answer(_ query: MetadataQuery, to peer: Peer) throws(FileError)
+    @inline(never) func answer(_ query: AdminQuery, to peer: Peer) throws(FileError)
         -> MetadataReply
     {
         switch query {
@@ -51,8 +51,10 @@ package struct CellReport {
             }
             return .events(
                 version < Feature.eventAuthors.version ? events.map(\.withoutRemark) : events)
+        case .facts: return .facts(metadata.cellFacts)
         case .cell(let query): return .cell(answer(query))
-        default: throw .invalid
+        // `MasterCore` answers these itself.
+        case .order, .checkpoint, .part: throw .invalid
         }
     }
 

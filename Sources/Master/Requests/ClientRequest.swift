@@ -50,7 +50,7 @@ struct QueuedChange: Sendable {
 /// A query that waits for its read index.
 struct QueuedQuery: Sendable {
     var request: ClientRequest
-    var query: MetadataQuery
+    let query: MetadataQuery
     /// The tag of a proposed log entry that must be applied before the query is answered.
     var awaitedEntry = PaxosTag(rawValue: 0)
     /// Whether the client key was unknown on arrival. If so, the client is refused or must retry.

@@ -9,7 +9,7 @@ extension MasterState {
     /// The number of entries returned for a cache miss in a partly cached directory.
     private static let loadedEntries = 64
 
-    func answer(_ query: MetadataQuery, by session: SessionID) throws(FileError) -> MetadataReply {
+    func answer(_ query: Read, by session: SessionID) throws(FileError) -> MetadataReply {
         switch query {
         case .attributes(let inode): return .outcome(.entry(try tree.attributes(of: inode)))
         case .readLink(let inode): return .bytes(try tree.readLink(inode))
@@ -38,22 +38,12 @@ extension MasterState {
         case .obstacle(let lock):
             return .outcome(
                 tree.obstacle(to: lock, of: session).map { .held($0.session, $0.lock) } ?? .done)
-        // A lease request reaches this point only if the lease was not granted.
-        case .lease(let lease): return .outcome(.held(.none, .names(of: lease.directory)))
-        case .share(let inode, _, _):
-            if tree.isHeld(inode, by: session) || tree.hasDelegatedFiles(in: inode) {
-                return .outcome(.held(session, .names(of: inode)))
-            }
-            return .outcome(.entry(try tree.attributes(ofShared: inode)))
         case .format: return .format(format)
-        case .facts: return .facts(cellFacts)
         case .keys:
             // An older tool cannot page. With a partial list, it would report that a key which it
             // should revoke does not exist.
             guard keys.count <= ClientKey.bound else { throw .listTooLong }
             return .keys(keys.all)
-        // A client with the cell key needs no permits.
-        case .permits: return .permits([])
         default: throw .invalid
         }
     }

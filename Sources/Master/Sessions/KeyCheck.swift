@@ -30,7 +30,8 @@ enum KeyCheck {
     ) -> Bool {
         guard let key = context.metadata.keys.key(request.address.key) else {
             if requests.hasRoomForQuery(of: request.tenant) {
-                requests.enqueue(QueuedQuery(request: request, query: .keys, hasUnknownKey: true))
+                requests.enqueue(
+                    QueuedQuery(request: request, query: .read(.keys), hasUnknownKey: true))
             } else {
                 context.reply(.failed(.busy), to: request.address)
             }
@@ -50,8 +51,9 @@ enum KeyCheck {
             // Clear an unknown session ID, because another key may open that session meanwhile.
             if !hasSession { request.message.session = .none }
             switch query {
-            case .share where !hasSession: error = .stale
-            case .share, .awaitLock, .order, .checkpoint, .part:
+            case .session(.share) where !hasSession: error = .stale
+            case .session(.share), .session(.awaitLock), .admin(.order), .admin(.checkpoint),
+                .admin(.part):
                 error = context.metadata.refusal(of: query, with: key, request.session)
             default: break
             }
@@ -65,10 +67,30 @@ enum KeyCheck {
         return false
     }
 
-    /// Authorizes a query after its read index, and may restrict the query to the key's directory.
-    /// Returns the reply, or nil if the caller must answer the query.
+    /// The query as it applies within the key's directory. That directory is the client's root,
+    /// and its own parent.
+    static func confine(_ queued: QueuedQuery, _ context: MasterContext) -> QueuedQuery {
+        guard let key = context.metadata.keys.key(queued.address.key), !queued.hasUnknownKey else {
+            return queued
+        }
+        let read: Read
+        if case .read(.look(let files)) = queued.query {
+            read = .look(
+                context.metadata.tree.masking(files, without: [], with: key, by: queued.session))
+        } else if queued.query == .read(.attributes(.root))
+            || queued.query.lookup == NamePlace(parent: key.root, name: [0x2E, 0x2E])
+        {
+            read = .attributes(key.root)
+        } else {
+            return queued
+        }
+        return QueuedQuery(request: queued.request, query: .read(read), leases: queued.leases)
+    }
+
+    /// Authorizes a confined query after its read index. Returns the reply, or nil if the caller
+    /// must answer the query.
     static func answer(
-        _ queued: inout QueuedQuery, _ permits: inout PermitIssuer, _ context: inout MasterContext
+        _ queued: QueuedQuery, _ permits: inout PermitIssuer, _ context: inout MasterContext
     )
         -> MetadataReply?
     {
@@ -80,17 +102,11 @@ enum KeyCheck {
         if queued.hasUnknownKey { return .outcome(.retry) }
         switch queued.query {
         // A join token's record has the encrypted cell key. Only the token's session may read it.
-        case .keys: return .keys(key.isToken && session == .none ? [] : [key])
-        case .permits(let chunks):
+        case .read(.keys): return .keys(key.isToken && session == .none ? [] : [key])
+        case .session(.permits(let chunks)):
             guard context.metadata.sessions.contains(session) else { return .outcome(.sessionDead) }
             return .permits(permits.issue(for: chunks, key, session, context))
-        // The key's directory is the client's root, and its own parent.
-        case .attributes(.root), .lookup(key.root, [0x2E, 0x2E]):
-            queued.query = .attributes(key.root)
-        case .look(let files):
-            queued.query = .look(
-                context.metadata.tree.masking(files, without: [], with: key, by: session))
-            return nil
+        case .read(.look): return nil
         default: break
         }
         guard let error = context.metadata.refusal(of: queued.query, with: key, session) else {
@@ -180,7 +196,7 @@ extension MasterState {
     /// Whether the session may receive the content of a directory.
     func mayRead(_ directory: InodeID, _ session: SessionID) -> Bool {
         guard let key = keys.key(of: session) else { return sessions.contains(session) }
-        return refusal(of: .content(directory, after: 0), with: key, session) == nil
+        return refusal(of: .read(.content(directory, after: 0)), with: key, session) == nil
     }
 
     func reaches(_ inode: InodeID, _ session: SessionID) -> Bool {
@@ -211,33 +227,22 @@ extension MasterState {
     {
         let wanted: Rights
         switch query {
-        case .status, .map, .operations, .clients, .order, .checkpoint, .part, .facts, .events,
-            .cell:
-            return .notPermitted
+        case .admin: return .notPermitted
         // `VolumeReport` omits the volumes that the key does not manage.
-        case .volume(.volumes), .volume(.volumeDetails), .volume(.volumeAt):
+        case .read(.volume(.volumes)), .read(.volume(.volumeDetails)), .read(.volume(.volumeAt)):
             return key.managesVolumes ? nil : .notPermitted
-        case .volume(.snapshots(let id)) where key.managesVolumes,
-            .volume(.snapshotDetails(let id)) where key.managesVolumes:
+        case .read(.volume(.snapshots(let id))) where key.managesVolumes,
+            .read(.volume(.snapshotDetails(let id))) where key.managesVolumes:
             return tree.isManaged(id, by: key) ? nil : .stale
-        case .volume(let query) where query.needsCellKey: return .notPermitted
+        case .read(.volume(let query)) where query.needsCellKey: return .notPermitted
         // Without a session, the answer would not be limited to the key's directory.
-        case .volume(.deleted) where session == .none,
-            .volume(.deletedFiles) where session == .none:
+        case .read(.volume(.deleted)) where session == .none,
+            .read(.volume(.deletedFiles)) where session == .none:
             return .accessDenied
-        case .volume(.space(let inode)):
+        case .read(.volume(.space(let inode))):
             return tree.rights(on: inode, with: key, by: session) == nil ? .stale : nil
-        case .lookup: wanted = .search
-        case .lease(let lease): wanted = lease.name.isEmpty ? .read : .search
-        case .readDirectory, .checksums: wanted = .read
-        // `describe` checks each directory of a path.
-        case .describe(let request): wanted = request.scope == .entries ? .read : []
-        case .share, .content, .entries: wanted = [.read, .search]
-        case .attributes, .readLink, .extendedAttribute, .extendedAttributes, .layout, .open,
-            .obstacle, .awaitLock, .look, .permits, .close, .opened, .unshare, .wanted, .sets,
-            .statistics, .masters, .keys, .report, .openForWriting, .writing, .flushed, .downgrade,
-            .withdraw, .format, .volume, .abandoned:
-            wanted = []
+        case .read(let read): wanted = read.rights
+        case .session(let call): wanted = call.rights
         }
         for inode in query.subjects {
             guard let rights = tree.rights(on: inode, with: key, by: session) else { return .stale }
@@ -254,6 +259,7 @@ extension MasterState {
 
     /// Whether the reply would contain such an attribute.
     private func needsRoot(_ query: MetadataQuery, _ session: SessionID) -> Bool {
+        guard case .read(let query) = query else { return false }
         let isPrivate = Self.isPrivate(_:of:)
         switch query {
         case .extendedAttribute(let inode, let name):
@@ -265,6 +271,34 @@ extension MasterState {
                     known.extended.contains { isPrivate($0.name, known.entry.attributes) }
                 }
         default: return false
+        }
+    }
+}
+
+extension Read {
+    /// The rights that a key needs on the subjects.
+    fileprivate var rights: Rights {
+        switch self {
+        case .lookup: .search
+        case .readDirectory, .checksums: .read
+        case .content, .entries: [.read, .search]
+        case .attributes, .readLink, .extendedAttribute, .extendedAttributes, .layout, .obstacle,
+            .look, .sets, .statistics, .masters, .keys, .format, .volume:
+            []
+        }
+    }
+}
+
+extension SessionCall {
+    fileprivate var rights: Rights {
+        switch self {
+        case .lease(let lease): lease.name.isEmpty ? .read : .search
+        case .share: [.read, .search]
+        // `describe` checks each directory of a path.
+        case .describe(let request): request.scope == .entries ? .read : []
+        case .open, .openForWriting, .close, .opened, .writing, .wanted, .flushed, .awaitLock,
+            .unshare, .downgrade, .withdraw, .permits, .report, .abandoned:
+            []
         }
     }
 }

@@ -76,20 +76,21 @@ struct Sharing: Sendable {
         -> Hold?
     {
         let (session, now) = (queued.session, context.now)
-        if case .lease(let lease) = queued.query {
-            if let conflict = beginLeases(lease, for: &queued, context) { return .park(conflict) }
-            if !lease.name.isEmpty {
-                queued.query = .lookup(parent: lease.directory, name: lease.name)
-            } else if queued.leases.isEmpty {
-                return .refuse(.held(.none, .names(of: lease.directory)))
-            }
-        }
-        switch queued.query {
-        case .lookup(let parent, let name):
-            let place = NamePlace(parent: parent, name: name)
+        if let place = queued.query.lookup {
             lookups.record(.name(place), by: session, now: now)
             // Wait for a proposed removal of the name, which does not know of this lookup.
             if requests.isChanging(place) { queued.awaitedEntry = requests.lastRemoval }
+        }
+        guard case .session(let call) = queued.query else { return nil }
+        switch call {
+        case .lease(let lease):
+            if let conflict = beginLeases(lease, for: &queued, context) { return .park(conflict) }
+            if !queued.leases.isEmpty {
+                // Wait for the changes already proposed, because they cannot recall these leases.
+                queued.awaitedEntry = requests.lastProposed
+            } else if lease.name.isEmpty {
+                return .refuse(.held(.none, .names(of: lease.directory)))
+            }
         case .open(let file), .openForWriting(let file):
             files.open(file, by: session)
             (queued.openedFile, queued.awaitedEntry) = (file, requests.lastRemoval)
@@ -112,8 +113,6 @@ struct Sharing: Sendable {
             queued.awaitedEntry = requests.lastProposed
         default: break
         }
-        // Wait for the changes already proposed, because they cannot recall these new leases.
-        if !queued.leases.isEmpty { queued.awaitedEntry = requests.lastProposed }
         return nil
     }
 

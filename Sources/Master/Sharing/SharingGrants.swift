@@ -98,8 +98,8 @@ extension Sharing {
             if leases.recall(directory, from: session) { recalls.notify(session) }
         }
         guard !grants.isEmpty else { return nil }
-        if case .lookup(let parent, let name) = queued.query,
-            let found = try? metadata.tree.lookup(parent, name)
+        if let place = queued.query.lookup,
+            let found = try? metadata.tree.lookup(place.parent, place.name)
         {
             noteLookup(of: found, by: session, now: context.now)
         }

@@ -17,13 +17,14 @@ extension Sharing {
         -> Conflict?
     {
         var touched = query.subjects
+        if let place = query.lookup,
+            let found = try? context.metadata.tree.lookup(place.parent, place.name)
+        {
+            touched.append(found.inode)
+        }
         switch query {
-        case .lookup(let parent, let name):
-            if let found = try? context.metadata.tree.lookup(parent, name) {
-                touched.append(found.inode)
-            }
-        case .volume(.deletedFiles(.probe(let directory, _), _)): touched.append(directory)
-        case .obstacle: return nil
+        case .read(.volume(.deletedFiles(.probe(let directory, _), _))): touched.append(directory)
+        case .read(.obstacle): return nil
         default: break
         }
         return recall(context.metadata.tree.foreignDelegation(over: touched, of: session), context)
@@ -187,10 +188,11 @@ extension QueuedQuery {
     /// The result of a lookup that finds a directory delegated to another session. The lookup must
     /// not wait for the recall, because the caller's kernel locks the parent directory meanwhile.
     func delegatedEntry(_ context: MasterContext) -> Attributes? {
-        guard case .lookup(let parent, let name) = query,
+        guard let place = query.lookup,
             !context.isOlder(address.peer, than: .parking),
-            context.metadata.tree.foreignDelegation(over: [parent], of: session) == nil,
-            let found = try? context.metadata.tree.lookup(parent, name), found.kind == .directory
+            context.metadata.tree.foreignDelegation(over: [place.parent], of: session) == nil,
+            let found = try? context.metadata.tree.lookup(place.parent, place.name),
+            found.kind == .directory
         else { return nil }
         return found
     }

@@ -1,7 +1,7 @@
 // Latency metrics and the slow-call log of a mount, by FUSE operation.
 
 import Base
-import Client
+import ClientSessions
 import Logging
 import Platform
 import Synchronization

@@ -4,7 +4,7 @@
 
 import Base
 import CFuse
-import Client
+import ClientSessions
 import Glibc
 import Platform
 

@@ -293,7 +293,7 @@ package final class FuseSession: Sendable {
     // MARK: Handing over
 
     private var handover: Handover {
-        Handover(fileSystem: fileSystem, readers: readers, pages: operations.pages)
+        Handover(cache: operations.cache, readers: readers, pages: operations.pages)
     }
 
     /// Returns only after a failure, with its cause.

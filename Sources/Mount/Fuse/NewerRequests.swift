@@ -5,7 +5,7 @@
 
 import Base
 import CFuse
-import Client
+import ClientKernel
 import Glibc
 import Platform
 import Synchronization

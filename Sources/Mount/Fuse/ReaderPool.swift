@@ -12,7 +12,6 @@
 
 import Base
 import CFuse
-import Client
 import Glibc
 import Platform
 import Synchronization

@@ -6,6 +6,8 @@
 import Base
 import CFuse
 import Client
+import ClientKernel
+import ClientSessions
 import Glibc
 import Platform
 import Synchronization
@@ -96,7 +98,7 @@ extension FuseOperations {
             while true {
                 BootClock.sleep(.milliseconds(500))
                 contended.expire()
-                fileSystem.kernelCache.takeNamesOfRemoved().forEach(dropStaleName)
+                cache.takeNamesOfRemoved().forEach(dropStaleName)
             }
         }
     }
@@ -110,7 +112,7 @@ extension FuseOperations {
         // The kernel may have given the name to a new file, whose bind mounts a drop would detach.
         if parents.count == 1,
             let found = try? fileSystem.lookupName(place.parent, place.name).attributes,
-            fileSystem.kernelCache.names(of: found.inode).contains(place)
+            cache.names(of: found.inode).contains(place)
                 || directories.find(found.inode).map({ NamePlace(parent: $0.parent, name: $0.name) }
                 ) == place
         {
@@ -132,7 +134,7 @@ extension FuseOperations {
             order.willSendEntry(
                 found, named: place.map { NamePlace(parent: inode($0.parent), name: $0.name) },
                 invalidates: accessLists.mayBeStale(of: number, found) {
-                    fileSystem.kernelCache.isReferenced(found.inode)
+                    cache.isReferenced(found.inode)
                 })
             return number
         }
@@ -143,7 +145,7 @@ extension FuseOperations {
             let wasKnown = nodes.contains(number)
             nodes.add(number, at: place)
             if !wasKnown, nodes.hasAlias(found.inode) {
-                fileSystem.kernelCache.noteAliases(of: found.inode, exist: true)
+                cache.noteAliases(of: found.inode, exist: true)
             }
             return (number, wasKnown)
         }
@@ -158,7 +160,7 @@ extension FuseOperations {
         defer {
             accessLists.didForget(number) {
                 nodes.withLock { $0.contains(number) }
-                    || fileSystem.kernelCache.isReferenced(inode(number))
+                    || cache.isReferenced(inode(number))
             }
         }
         let isDirectory = nodes.withLock { nodes in
@@ -166,19 +168,18 @@ extension FuseOperations {
             let hadAlias = nodes.hasAlias(inode)
             let isDirectory = nodes.forget(number, count: count)
             if hadAlias {
-                fileSystem.kernelCache.noteAliases(of: inode, exist: nodes.hasAlias(inode))
+                cache.noteAliases(of: inode, exist: nodes.hasAlias(inode))
             }
             return isDirectory
         }
         if isDirectory { return }
-        fileSystem.kernelCache.forget(inode(number), count: count)
+        cache.forget(inode(number), count: count)
         contended.didForget(inode(number))
     }
 
     /// An entry of a directory whose names the kernel may cache for `ttl`.
     func entry(_ file: Attributes?, ttl: Interval?) -> fuse_entry_param {
         guard let file else { return fuse_entry_param(nil, ttl: ttl) }
-        let cache = fileSystem.kernelCache
         let ttl = ttl != nil && cache.mayCacheName(of: file) ? ttl : nil
         return fuse_entry_param(
             file, ttl: ttl,
@@ -189,14 +190,14 @@ extension FuseOperations {
     func withCacheTTL<Value>(_ number: fuse_ino_t, _ reply: (Interval?) -> Value) -> Value {
         let inode = inode(number)
         return nodes.withLock { $0.hasAlias(inode) }
-            ? reply(nil) : fileSystem.kernelCache.withCacheTTL(inode, reply)
+            ? reply(nil) : cache.withCacheTTL(inode, reply)
     }
 
     /// The stored size for `stat`. Archivers skip a file without blocks, so a file that may have
     /// dirty mapped pages has at least one.
     func storedBytes(of file: Attributes, _ cancellation: Cancellation) -> UInt64 {
         let stored = fileSystem.storedBytes(of: file, cancellation)
-        return stored == 0 && file.size > 0 && fileSystem.kernelCache.mayBeMapped(file.inode)
+        return stored == 0 && file.size > 0 && files.mayBeMapped(file.inode)
             ? 1 : stored
     }
 

@@ -6,7 +6,7 @@
 
 import Base
 import CFuse
-import Client
+import ClientKernel
 import Glibc
 import Platform
 import Synchronization
@@ -48,9 +48,7 @@ final class KernelPages: KernelNotifier {
         if isAwaited { state.wakeAll() }
     }
 
-    /// Drops `count` bytes from an offset on, or all if `count` is 0. The kernel first writes the
-    /// dirty pages among them.
-    func drop(_ inode: InodeID, from offset: UInt64 = 0, count: UInt64 = 0) {
+    func drop(_ inode: InodeID, from offset: UInt64, count: UInt64) {
         // An error means that the kernel does not cache the inode.
         mayBlock {
             _ = fuse_lowlevel_notify_inval_inode(
@@ -66,7 +64,7 @@ final class KernelPages: KernelNotifier {
     }
     func dropPages(of inode: InodeID, extendingTo size: UInt64) {
         dropping.withLock { $0[inode] = martlet_thread_id() }
-        drop(inode)
+        drop(inode, from: 0, count: 0)
         extend(inode, to: size)
         dropping.withLock { $0[inode] = nil }
     }
@@ -97,7 +95,6 @@ final class KernelPages: KernelNotifier {
         // An error means that the kernel does not cache the name.
         mayBlock { _ = fuse_lowlevel_notify_inval_entry($0.session, parent, text, name.count) }
     }
-    /// Stores bytes in the page cache.
     func fill(_ inode: InodeID, at offset: UInt64, _ bytes: UnsafeRawBufferPointer) {
         var buffer = fuse_bufvec()
         buffer.count = 1

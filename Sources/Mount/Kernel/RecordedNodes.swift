@@ -2,7 +2,7 @@
 // must return the same number for the same name, or the kernel would detach the dentry.
 
 import Base
-import Client
+import ClientSessions
 import Synchronization
 
 final class RecordedNodes: Sendable {

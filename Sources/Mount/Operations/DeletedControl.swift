@@ -4,6 +4,7 @@
 import Base
 import CFuse
 import Client
+import ClientSessions
 import Glibc
 import Wire
 

@@ -13,6 +13,7 @@
 import Base
 import CFuse
 import Client
+import ClientSessions
 import Glibc
 import Platform
 import Synchronization
@@ -101,6 +102,22 @@ private struct NameBuffer {
         used += size
         return true
     }
+}
+
+/// The open directories, by the number of the request that opened them. A directory handle holds
+/// only a cache, so it is created when it is first used, in whichever process that is.
+final class DirectoryHandles: Sendable {
+    private let handles = Mutex<[UInt64: DirectoryHandle]>([:])
+
+    subscript(number: UInt64) -> DirectoryHandle {
+        handles.withLock { handles in
+            if let known = handles[number] { return known }
+            let new = DirectoryHandle()
+            handles[number] = new
+            return new
+        }
+    }
+    func remove(_ number: UInt64) { handles.withLock { $0[number] = nil } }
 }
 
 extension FuseOperations {

@@ -1,4 +1,4 @@
-// The FUSE operations on open files. The kernel's handle is the number of a `FileHandle`.
+// The FUSE operations on open files. The kernel's handle is the number of a `KernelHandle`.
 //
 // Invariants:
 //  1. `open` or `create` makes a handle, and it is released once: by `release`, or immediately if
@@ -8,6 +8,9 @@
 import Base
 import CFuse
 import Client
+import ClientData
+import ClientKernel
+import ClientSessions
 import Glibc
 import Platform
 import Synchronization
@@ -33,11 +36,19 @@ extension OpenOptions {
     }
 }
 
-extension FuseOperations {
-    var keeper: PageKeeper { fileSystem.kernelCache.keeper }
+extension CallFlags {
+    fileprivate init(_ flags: Int32) {
+        self = []
+        if flags & O_APPEND != 0 { insert(.append) }
+        if flags & MARTLET_O_DIRECT != 0 { insert(.direct) }
+        if flags & O_DSYNC != 0 { insert(.sync) }
+        if flags & MARTLET_O_NOATIME != 0 { insert(.noAccessTime) }
+    }
+}
 
+extension FuseOperations {
     /// The handle of a request. If its file was lost in a crash, this replies with EIO.
-    func handle(of request: FuseRequest, _ info: UnsafePointer<fuse_file_info>) -> FileHandle? {
+    func handle(of request: FuseRequest, _ info: UnsafePointer<fuse_file_info>) -> KernelHandle? {
         let handle = files[info.pointee.fh]
         if handle == nil { request.fail(.io) }
         return handle
@@ -46,38 +57,28 @@ extension FuseOperations {
     /// Like `attempt`, for a call that reports the file's earlier errors. An error counts as
     /// reported only after the reply, so that a successor repeats it otherwise (K33).
     private func reporting<Value>(
-        _ file: OpenFile, _ request: FuseRequest, _ body: (Cancellation) throws(FileError) -> Value
+        _ file: OpenFile?, _ request: FuseRequest,
+        _ body: (Cancellation, SyncReport) throws(FileError) -> Value
     ) -> Value? {
-        let value = request.attempt(.untilKilled, body)
-        if value == nil { fileSystem.confirmReports(of: file) }
+        let report = SyncReport()
+        let value = request.attempt(.untilKilled) { (cancellation) throws(FileError) in
+            try body(cancellation, report)
+        }
+        fileSystem.confirm(report, of: value == nil ? file : nil)
         return value
     }
 
-    /// Creates the kernel's handle. The kernel caches appended bytes at the file size that it
-    /// knows, which may be stale. An append-only handle therefore uses direct I/O; it cannot be
-    /// mapped anyway. So does a read-only handle of a file that another client is resizing (K26).
-    private func makeHandle(
-        _ file: OpenFile, _ options: OpenOptions, _ info: UnsafeMutablePointer<fuse_file_info>
+    /// Gives an open file to the kernel's layer, and fills in the reply.
+    private func addHandle(
+        _ file: OpenFile, isEmptied: Bool, _ info: UnsafeMutablePointer<fuse_file_info>,
+        _ cancellation: Cancellation
     ) {
-        let isExclusive = fileSystem.kernelCache.isExclusive(file)
-        let isDirect =
-            options.write
-            ? options.append && !options.read
-            : !isExclusive && NewerCapabilities.allowsDirectMapping && order.hasUnstableSize(file)
-        if isDirect { info.pointee.direct_io = 1 }
-        let pages = keeper.decide(file)
-        if pages.keepsPages { info.pointee.keep_cache = 1 }
-        if options.read, info.pointee.flags & MARTLET_O_DIRECT == 0 {
-            if isDirect || !pages.isWarm {
-                fileSystem.prefetchIfSmall(file)
-            } else if !options.write || !isExclusive, info.pointee.flags & MARTLET_O_NOATIME == 0 {
-                // Reads from the page cache do not reach the mount, so record the access now.
-                fileSystem.noteAccess(file)
-            }
-            if !options.write { fileSystem.readAhead(after: file, isCached: pages.isWarm) }
-        }
-        fileSystem.keep(file, isDirect: isDirect, request: ReaderPool.currentRequest)
-        files.add(FileHandle(file: file, isDirect: isDirect, pages: pages))
+        let handle = files.add(
+            file, CallFlags(info.pointee.flags), isEmptied: isEmptied,
+            mapsDirectHandles: NewerCapabilities.allowsDirectMapping,
+            request: ReaderPool.currentRequest, cancellation)
+        if handle.isDirect { info.pointee.direct_io = 1 }
+        if handle.keepsPages { info.pointee.keep_cache = 1 }
         info.pointee.fh = file.number
     }
 
@@ -85,26 +86,21 @@ extension FuseOperations {
         _ request: FuseRequest, _ number: fuse_ino_t, _ info: UnsafeMutablePointer<fuse_file_info>
     ) {
         let options = OpenOptions(flags: info.pointee.flags)
-        let opened = request.attempt { (cancellation) throws(FileError) in
+        let opened: Void? = request.attempt { (cancellation) throws(FileError) in
             try require(options.rights, on: number, request, cancellation)
             let inode = inode(number)
             let (file, attributes) = try contended.watching(inode) { () throws(FileError) in
                 try fileSystem.open(inode, options: options, cancellation)
             }
-            keeper.confirm(file, cancellation)
-            guard options.truncate else { return file }
             do throws(FileError) {
-                try dropPrivileges(request, inode, attributes, cancellation)
+                if options.truncate { try dropPrivileges(request, inode, attributes, cancellation) }
             } catch {
                 fileSystem.release(file)
                 throw error
             }
-            return file
+            addHandle(file, isEmptied: options.truncate, info, cancellation)
         }
-        guard let opened else { return }
-        order.willOpen(opened, isEmptied: options.truncate)
-        makeHandle(opened, options, info)
-        if !request.reply(open: info) { releaseHandle(info) }
+        if opened != nil, !request.reply(open: info) { files.release(info.pointee.fh) }
     }
 
     func create(
@@ -140,20 +136,14 @@ extension FuseOperations {
                     if let found { return found }
                 }
             }
-            guard let made else { throw .stale }
-            keeper.confirm(made.0, cancellation)
-            return made
+            guard let (file, attributes) = made else { throw .stale }
+            _ = retain(attributes, at: try? .init(parent, self.name(name)), for: request)
+            addHandle(file, isEmptied: attributes.size == 0, info, cancellation)
+            return attributes
         }
-        guard let (file, attributes) = created else { return }
-        _ = retain(attributes, at: try? .init(parent, self.name(name)), for: request)
-        order.willOpen(file, isEmptied: attributes.size == 0)
-        makeHandle(file, options, info)
-        let isTaken = withCacheTTL(parent) {
-            request.reply(created: attributes, ttl: $0, info)
-        }
-        if !isTaken {
-            releaseHandle(info)
-        }
+        guard let created else { return }
+        let isTaken = withCacheTTL(parent) { request.reply(created: created, ttl: $0, info) }
+        if !isTaken { files.release(info.pointee.fh) }
     }
 
     /// Opens the existing file for a caller that lost the race to create it twice, if the mode
@@ -179,39 +169,15 @@ extension FuseOperations {
         _ request: FuseRequest, _ size: Int, _ offset: off_t, _ info: UnsafePointer<fuse_file_info>
     ) {
         guard let handle = handle(of: request, info) else { return }
-        let file = handle.file
-        keeper.didUse(file, handle.pages)
-        let wantsDirect = info.pointee.flags & MARTLET_O_DIRECT != 0
         // A read for a mapped page has no lock owner.
-        let isDirect = handle.isDirect && info.pointee.lock_owner != 0
-        let isCached = !wantsDirect && !isDirect
-        let range = UInt64(offset)..<UInt64(offset) + UInt64(size)
-        var count: Int?
+        let flags = CallFlags(info.pointee.flags).union(info.pointee.lock_owner == 0 ? .mapped : [])
         buffers.withBuffer { buffer in
             let room = UnsafeMutableRawBufferPointer(rebasing: buffer.prefix(size))
-            count = request.attempt { (cancellation) throws(FileError) in
-                if isDirect {
-                    try fileSystem.refreshSize(of: file, ifBelow: range.upperBound, cancellation)
+            _ = request.attempt { (cancellation) throws(FileError) in
+                try files.read(handle, at: UInt64(offset), into: room, flags, cancellation) {
+                    request.reply(bytes: $0)
                 }
-                let count = try fileSystem.read(
-                    file, at: range.lowerBound, into: room, isDirect: wantsDirect,
-                    fillsPages: isCached, cancellation)
-                func reply() {
-                    request.reply(bytes: UnsafeRawBufferPointer(rebasing: room[..<count]))
-                }
-                if !isCached {
-                    reply()
-                } else if !order.sendRead(range, count: count, of: file, reply) {
-                    throw .interrupted
-                }
-                return count
             }
-        }
-        guard let count else { return }
-        if info.pointee.flags & MARTLET_O_NOATIME == 0 { fileSystem.noteAccess(file) }
-        guard isCached else { return }
-        fileSystem.kernelCache.prefill(of: file, around: UInt64(offset), count: count) {
-            pages.fill(file.inode, at: $0, $1)
         }
     }
 
@@ -221,51 +187,23 @@ extension FuseOperations {
     ) {
         guard let handle = handle(of: request, info) else { return }
         // A mapped page is written through any open file of the inode, with no flags.
-        let isMapped = info.pointee.writepage != 0
-        let flags = isMapped ? 0 : info.pointee.flags
-        let appends = flags & O_APPEND != 0
-        if !isMapped { keeper.didUse(handle.file, handle.pages) }
-        let taken = change(handle.file, request, isMapped: isMapped) {
-            (cancellation) throws(FileError) in
-            if handle.isDirect { try fileSystem.dropCapability(handle.file.inode, cancellation) }
-            try dropPrivileges(request, handle.file.inode, nil, cancellation)
-            if !handle.isDirect { fileSystem.kernelCache.markCached(handle.file) }
-            let (count, start) = try fileSystem.writeSome(
-                handle.file, at: UInt64(offset), bytes, appends: appends, isMapped: isMapped,
-                cancellation)
-            if handle.isDirect {
-                // With direct I/O, the kernel neither syncs nor invalidates the pages of readers.
-                if flags & O_DSYNC != 0 { try fileSystem.sync(handle.file, cancellation) }
-                if fileSystem.kernelCache.isCached(handle.file) {
-                    pages.drop(handle.file.inode, from: min(start, UInt64(offset)))
-                }
-            } else if start != UInt64(offset) {
-                fileSystem.kernelCache.invalidate(handle.file)
+        let flags = info.pointee.writepage != 0 ? .mapped : CallFlags(info.pointee.flags)
+        let taken = reporting(handle.file, request) { (cancellation, report) throws(FileError) in
+            try files.write(handle, at: UInt64(offset), bytes, flags, cancellation, report: report)
+            {
+                () throws(FileError) in
+                try dropPrivileges(request, handle.file.inode, nil, cancellation)
             }
-            // A cached read that overlaps with a direct write can leave the old bytes in a page.
-            if count < bytes.count || flags & MARTLET_O_DIRECT != 0 {
-                keeper.markDiverged(handle.file)
-            }
-            return count
         }
         if let taken { request.reply(written: taken) }
     }
 
-    /// Like `attempt`, for a change of content. After a failure, the kernel's pages may have a
-    /// part of the change that the file lacks, or the reverse.
+    /// Like `attempt`, for another change of content.
     private func change<Value>(
-        _ file: OpenFile, _ request: FuseRequest, isMapped: Bool = false,
-        _ body: (Cancellation) throws(FileError) -> Value
+        _ file: OpenFile, _ request: FuseRequest, _ body: (Cancellation) throws(FileError) -> Value
     ) -> Value? {
-        reporting(file, request) { (cancellation) throws(FileError) in
-            do throws(FileError) {
-                return try body(cancellation)
-            } catch {
-                keeper.markDiverged(file)
-                fileSystem.kernelCache.invalidate(file)
-                if isMapped { fileSystem.recordLostPage(of: file, error) }
-                throw error
-            }
+        reporting(file, request) { (cancellation, _) throws(FileError) in
+            try files.changing(file) { () throws(FileError) in try body(cancellation) }
         }
     }
 
@@ -297,7 +235,7 @@ extension FuseOperations {
             let (end, isOver) = UInt64(offset).addingReportingOverflow(UInt64(length))
             guard !isOver, end <= Limits.fileSize else { throw .tooLarge }
             try dropPrivileges(request, file.inode, nil, cancellation)
-            try fileSystem.allocate(
+            try fileSystem.editor.allocate(
                 file, UInt64(offset)..<end,
                 isZeroed: mode & (MARTLET_FALLOC_PUNCH_HOLE | MARTLET_FALLOC_ZERO_RANGE) != 0,
                 keepsSize: mode & MARTLET_FALLOC_KEEP_SIZE != 0, cancellation)
@@ -315,7 +253,7 @@ extension FuseOperations {
         let copied = change(target, request) { (cancellation) throws(FileError) in
             guard flags == 0, offset >= 0, start >= 0 else { throw .invalid }
             try dropPrivileges(request, target.inode, nil, cancellation)
-            return try fileSystem.copy(
+            return try fileSystem.editor.copy(
                 source, from: UInt64(offset), to: target, at: UInt64(start),
                 count: UInt64(count), cancellation)
         }
@@ -331,43 +269,16 @@ extension FuseOperations {
         let found = request.attempt { (cancellation) throws(FileError) in
             guard offset >= 0 else { throw .noSuchOffset }
             guard [MARTLET_SEEK_DATA, MARTLET_SEEK_HOLE].contains(whence) else { throw .invalid }
-            return try seek(
+            return try files.seek(
                 file, from: UInt64(offset),
                 toHole: whence == MARTLET_SEEK_HOLE, cancellation)
         }
         if let found { fuse_reply_lseek(request.raw, off_t(found)) }
     }
 
-    /// `fuse_lseek` does not write dirty mapped pages first. A range is therefore reported as a
-    /// hole only after the kernel has dropped its pages there.
-    private func seek(
-        _ file: OpenFile, from offset: UInt64, toHole: Bool, _ cancellation: Cancellation
-    ) throws(FileError) -> UInt64 {
-        func search(from start: UInt64) -> Result<UInt64, FileError> {
-            Result { () throws(FileError) in
-                try fileSystem.seek(file, from: start, toHole: toHole, cancellation)
-            }
-        }
-        var found = search(from: offset)
-        guard fileSystem.kernelCache.mayBeMapped(file.inode) else { return try found.get() }
-        while toHole, case .success(let hole) = found {
-            pages.drop(file.inode, from: hole, count: UInt64(Limits.block))
-            let next = search(from: hole)
-            if next == found || next == .failure(.noSuchOffset) { return hole }
-            found = next
-        }
-        switch found {
-        case .success(let data) where data > offset:
-            pages.drop(file.inode, from: offset, count: data - offset)
-        case .failure(.noSuchOffset) where !toHole: pages.drop(file.inode, from: offset)
-        default: return try found.get()
-        }
-        return try search(from: offset).get()
-    }
-
     func flush(_ request: FuseRequest, _ info: UnsafePointer<fuse_file_info>) {
         guard let file = handle(of: request, info)?.file else { return }
-        let done: Void? = reporting(file, request) { (cancellation) throws(FileError) in
+        let done: Void? = reporting(file, request) { (cancellation, _) throws(FileError) in
             try fileSystem.close(file, by: info.pointee.lock_owner, cancellation)
         }
         if done != nil { request.replyDone() }
@@ -376,19 +287,16 @@ extension FuseOperations {
     /// Also serves `fdatasync` and `msync`.
     func fsync(_ request: FuseRequest, _ info: UnsafePointer<fuse_file_info>) {
         guard let file = handle(of: request, info)?.file else { return }
-        let report = SyncReport()
-        let done: Void? = reporting(file, request) { (cancellation) throws(FileError) in
+        let done: Void? = reporting(file, request) { (cancellation, report) throws(FileError) in
             try fileSystem.sync(file, cancellation, report: report)
         }
         if done != nil { request.replyDone() }
-        fileSystem.confirm(report)
     }
 
     /// Syncs names and attributes. On the mount's root it syncs everything, because sync(2) does
     /// not reach a FUSE file system.
     func fsyncdir(_ request: FuseRequest, _ number: fuse_ino_t) {
-        let report = SyncReport()
-        let done: Void? = request.attempt { (cancellation) throws(FileError) in
+        let done: Void? = reporting(nil, request) { (cancellation, report) throws(FileError) in
             if number == fuse_ino_t(FUSE_ROOT_ID) {
                 try fileSystem.syncAll(cancellation, report: report)
             } else {
@@ -396,17 +304,10 @@ extension FuseOperations {
             }
         }
         if done != nil { request.replyDone() }
-        fileSystem.confirm(report)
-    }
-
-    private func releaseHandle(_ info: UnsafePointer<fuse_file_info>) {
-        guard let file = files.remove(info.pointee.fh)?.file else { return }
-        order.didClose(file)
-        fileSystem.release(file)
     }
 
     func release(_ request: FuseRequest, _ info: UnsafePointer<fuse_file_info>) {
-        releaseHandle(info)
+        files.release(info.pointee.fh)
         request.replyDone()
     }
 }

@@ -14,6 +14,8 @@
 import Base
 import CFuse
 import Client
+import ClientKernel
+import ClientSessions
 import Glibc
 import Platform
 import Synchronization
@@ -37,16 +39,17 @@ final class FuseOperations: Sendable {
     let pages = KernelPages()
     let directories = KnownDirectories()
     let nodes: RecordedNodes
-    let files = FileHandles()
+    let cache: KernelCache
+    let files: KernelFiles
     let listings = DirectoryHandles()
     let races = LostRaces()
     let accessLists: CachedAccessLists
-    let order: ReplyOrder
     let contended: ContendedNames
     let removals: RemovalTracker
     let options: SystemOptions
     /// The key maps this host's root user to nobody (SquashedRoot.swift).
     let squashesRoot: Bool
+    var order: ReplyOrder { files.order }
 
     init(fileSystem: FileSystem, root: InodeID, options: SystemOptions) {
         self.fileSystem = fileSystem
@@ -54,8 +57,9 @@ final class FuseOperations: Sendable {
         self.options = options
         nodes = RecordedNodes(fileSystem.recovery)
         accessLists = CachedAccessLists(isInherited: fileSystem.recovery?.hasPredecessor ?? false)
-        order = ReplyOrder(fileSystem, pages)
-        contended = ContendedNames(fileSystem)
+        cache = KernelCache(fileSystem)
+        files = KernelFiles(fileSystem, pages)
+        contended = ContendedNames(cache)
         removals = RemovalTracker(fileSystem)
         squashesRoot = fileSystem.ownKey?.squashesRoot ?? false
     }
@@ -132,7 +136,7 @@ final class FuseOperations: Sendable {
     ) {
         withCacheTTL(number) {
             request.reply(
-                file, stored: stored, ttl: fileSystem.kernelCache.attributeTTL(of: file, $0))
+                file, stored: stored, ttl: cache.attributeTTL(of: file, $0))
         }
     }
 
@@ -257,7 +261,9 @@ final class FuseOperations: Sendable {
                 }
             }
         }
-        if let linked { reply(request, linked, named: name, in: parent) }
+        guard let linked else { return }
+        cache.didName(linked)
+        reply(request, linked, named: name, in: parent)
     }
 
     func unlink(_ request: FuseRequest, _ parent: fuse_ino_t, _ name: UnsafePointer<CChar>) {
@@ -303,9 +309,10 @@ final class FuseOperations: Sendable {
                 let (target, newName) = (inode(newParent), try self.name(newName))
                 try removals.track(newName, in: target, by: request) {
                     (remover) throws(FileError) in
-                    try fileSystem.rename(
+                    let moved = try fileSystem.rename(
                         directory, try self.name(name), target, newName, flags: flags,
                         whiteout: whiteout, by: remover, cancellation)
+                    moved.forEach(cache.didName)
                 }
             }
             let old = DirectoryNodes.Place(parent, try self.name(name))

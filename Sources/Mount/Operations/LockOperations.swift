@@ -7,6 +7,8 @@
 import Base
 import CFuse
 import Client
+import ClientData
+import ClientKernel
 import Glibc
 import Synchronization
 
@@ -85,15 +87,9 @@ extension FuseOperations {
         lock(request, file, wish, waits: operation & LOCK_NB == 0)
     }
 
-    /// The kernel does not write dirty mapped pages before it releases or downgrades a lock.
-    private func writeMappedPages(under lock: FileLock) {
-        if fileSystem.kernelCache.mayHaveMappedWrites(under: lock) { pages.drop(lock.inode) }
-    }
-
     private func unlock(_ request: FuseRequest, _ range: FileLock) {
-        writeMappedPages(under: range)
         request.perform { (cancellation) throws(FileError) in
-            try fileSystem.unlock(range, cancellation)
+            try files.unlock(range, cancellation)
         }
     }
 
@@ -105,14 +101,9 @@ extension FuseOperations {
         let count = isPatient ? waits.add(1, ordering: .relaxed).newValue : 0
         defer { if isPatient { waits.subtract(1, ordering: .relaxed) } }
         guard count <= ReaderPool.lockWaits else { return request.fail(.noLocks) }
-        if !wish.isExclusive { writeMappedPages(under: wish) }
-        let isNews = request.attempt(.untilSignal) { (cancellation) throws(FileError) in
-            try fileSystem.lock(
-                wish, through: file, waits: isPatient, cancellation)
+        let done: Void? = request.attempt(.untilSignal) { (cancellation) throws(FileError) in
+            try files.lock(wish, through: file, waits: isPatient, cancellation)
         }
-        guard let isNews else { return }
-        // The page cache may predate the writes of the previous holder.
-        if isNews, !keeper.keepsPages(afterLocking: file) { order.invalidateNow(file) }
-        request.replyDone()
+        if done != nil { request.replyDone() }
     }
 }

@@ -6,6 +6,7 @@
 import Base
 import CFuse
 import Client
+import ClientSessions
 import Glibc
 import Platform
 import Synchronization

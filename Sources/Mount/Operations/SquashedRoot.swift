@@ -5,6 +5,7 @@
 import Base
 import CFuse
 import Client
+import ClientSessions
 import FileTree
 
 extension FuseOperations {

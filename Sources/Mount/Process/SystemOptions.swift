@@ -1,6 +1,6 @@
 // The options of mount(8) and fstab that apply to every file system.
 
-package import Client
+package import ClientSessions
 import Glibc
 
 /// The `-o` options that are meant for the kernel, not for Martlet.

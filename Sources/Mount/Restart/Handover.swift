@@ -10,7 +10,7 @@
 // too long, the process therefore serves again for a moment, and then repeats them.
 
 import Base
-import Client
+import ClientKernel
 import Glibc
 import Platform
 
@@ -18,7 +18,7 @@ struct Handover {
     /// The first and the longest time for which a step may keep programs waiting.
     private static let patience = (first: Interval.milliseconds(100), last: Interval.seconds(2))
 
-    let fileSystem: FileSystem
+    let cache: KernelCache
     let readers: ReaderPool
     let pages: KernelPages
 
@@ -26,7 +26,7 @@ struct Handover {
     /// the mount serves again, and the result is the cause.
     func perform(until end: Instant, _ leave: () -> String) -> String {
         do throws(FileError) {
-            let suspension = try Suspension(of: fileSystem, until: end)
+            let suspension = try Suspension(of: cache, until: end)
             defer { suspension.cancel() }
             var patience = Self.patience.first
             while true {

@@ -3,6 +3,7 @@
 
 import Base
 import Client
+import ClientKernel
 import Logging
 import Platform
 import Synchronization
@@ -22,10 +23,7 @@ extension FuseOperations {
         } catch {
             throw .system("taking over the mount's session", error.errno)
         }
-        for handle in state.handles {
-            order.inherit(handle.file)
-            files.add(FileHandle(file: handle.file, isDirect: handle.isDirect, pages: nil))
-        }
+        for handle in state.handles { files.inherit(handle.file, isDirect: handle.isDirect) }
         // The predecessor may have read the request with which the kernel forgot a node.
         for alias in state.aliases {
             nodes.inherit(alias.node, in: alias.parent, alias.entry)

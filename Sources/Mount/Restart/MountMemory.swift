@@ -6,7 +6,7 @@
 
 package import Base
 import CFuse
-package import Client
+package import ClientSessions
 import Glibc
 package import Platform
 import Synchronization

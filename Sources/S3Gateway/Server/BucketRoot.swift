@@ -43,8 +43,10 @@ struct BucketRoot: Sendable {
     }
 
     private func trail(to root: [[UInt8]]) throws(FileError) -> [Attributes] {
-        try store.fileSystem.describe(path: root, from: .root, attribute: StoredRecord.attribute)
-            .trail.map(\.attributes)
+        try store.fileSystem.publisher.describe(
+            path: root, from: .root, attribute: StoredRecord.attribute
+        )
+        .trail.map(\.attributes)
     }
 
     /// Where a session with this key finds its buckets.

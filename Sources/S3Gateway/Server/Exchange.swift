@@ -6,7 +6,7 @@
 //  2. After a failure in a body that has begun, the connection is closed (G14).
 
 import Base
-import Client
+import ClientData
 import Logging
 import NIOCore
 import Platform

@@ -2,6 +2,7 @@
 
 import Base
 package import Client
+package import ClientSessions
 import Logging
 package import MartletKit
 import Platform

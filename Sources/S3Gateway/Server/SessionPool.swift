@@ -5,6 +5,7 @@
 
 import Base
 import Client
+import ClientSessions
 import Logging
 import MartletKit
 import Platform

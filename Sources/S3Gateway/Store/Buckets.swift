@@ -20,7 +20,7 @@ extension ObjectStore {
     /// The directory of the buckets; nil if the key is limited to one bucket.
     private func root() throws -> Attributes? {
         guard case .all(let path) = scope else { return nil }
-        let trail = try fileSystem.describe(
+        let trail = try fileSystem.publisher.describe(
             path: path, from: .root, attribute: StoredRecord.attribute
         ).trail
         guard trail.count > path.count, trail[path.count].attributes.kind == .directory else {
@@ -66,7 +66,7 @@ extension ObjectStore {
             try caller.requireChange(in: root, of: nil)
             let value = location.isEmpty ? nil : StoredRecord.bucket(location: location).bytes
             let directory = NewDirectory(name: name, mode: 0o777, value: value)
-            _ = try fileSystem.publish(nil, publication(in: root, creating: [directory]))
+            _ = try fileSystem.publisher.publish(nil, publication(in: root, creating: [directory]))
         }
     }
 
@@ -90,7 +90,7 @@ extension ObjectStore {
             else { throw notEmpty }
             try discardUploads(in: name) { _, _ in true }
             guard try removeUnusedEntries(of: bucket) else { throw notEmpty }
-            try fileSystem.remove(
+            try fileSystem.publisher.remove(
                 root.inode, name, if: .unchanged(try fileSystem.attributes(bucket.inode)),
                 by: removals.continued())
         }

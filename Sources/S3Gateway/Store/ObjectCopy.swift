@@ -2,6 +2,7 @@
 
 import Base
 import Client
+import ClientData
 package import S3Protocol
 
 package final class ObjectCopy {
@@ -38,7 +39,7 @@ package final class ObjectCopy {
 
     private static func clone(_ source: StoredFile, into target: StoredFile) throws -> Bool {
         do {
-            try source.fileSystem.clone(source.handle, into: target.handle)
+            try source.fileSystem.publisher.clone(source.handle, into: target.handle)
             return true
         } catch FileError.notSupported, FileError.stale {
             return false

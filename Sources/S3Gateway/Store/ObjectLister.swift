@@ -4,7 +4,6 @@
 // its key, which ends in a slash. Kinds come from `describe`, so the cached names need none.
 
 import Base
-import Client
 import MartletKit
 package import S3Protocol
 

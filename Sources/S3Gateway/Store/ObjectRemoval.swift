@@ -58,7 +58,7 @@ extension ObjectStore {
                 try store(.implicitDirectory, in: object.attributes)
                 return true
             }
-            try fileSystem.remove(
+            try fileSystem.publisher.remove(
                 location.parent.inode, name, if: .unchanged(object.attributes),
                 by: removals.continued())
             return path.names.count > 1
@@ -118,7 +118,7 @@ extension ObjectStore {
             }
             guard let current else { return true }
             guard current.isImplicitDirectory else { return false }
-            try fileSystem.remove(
+            try fileSystem.publisher.remove(
                 parent.inode, name, if: .unchanged(current.attributes), by: removals.continued())
             return true
         } catch FileError.notFound {

@@ -6,6 +6,7 @@
 
 import Base
 package import Client
+import ClientSessions
 package import MartletKit
 package import S3Protocol
 
@@ -62,7 +63,7 @@ package struct ObjectStore: Sendable {
             }
             above = []
         }
-        let (trail, open) = try fileSystem.describe(
+        let (trail, open) = try fileSystem.publisher.describe(
             path: above + names, from: .root, attribute: StoredRecord.attribute, opens: opens)
         let file = open.map { StoredFile($0, trail[trail.count - 1].attributes, in: fileSystem) }
         // The root of the buckets is the first directory whose permissions apply.
@@ -118,7 +119,7 @@ package struct ObjectStore: Sendable {
 
     func describe(_ names: [[UInt8]], in directory: InodeID) throws -> [Description?] {
         try stride(from: 0, to: names.count, by: Limits.directoryPage).flatMap { start in
-            try fileSystem.describe(
+            try fileSystem.publisher.describe(
                 Array(names.dropFirst(start).prefix(Limits.directoryPage)), in: directory,
                 attribute: StoredRecord.attribute)
         }

@@ -119,7 +119,7 @@ struct Destination {
         } else {
             publication.directories.append(NewDirectory(name: name, mode: 0o777, value: value))
         }
-        let attributes = try store.fileSystem.publish(
+        let attributes = try store.fileSystem.publisher.publish(
             file?.handle, publication, lockedBy: staging?.lockHolder?.handle)
         return ObjectInfo(attributes, record)
     }

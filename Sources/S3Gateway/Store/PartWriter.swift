@@ -77,7 +77,7 @@ package final class PartWriter: ContentWriter {
         try Upload.whileOpen {
             let data = slot == nil ? nil : cursor.file.handle
             if let data { try store.fileSystem.flush(data) }
-            _ = try store.fileSystem.publish(own.handle, publication, lockedBy: data)
+            _ = try store.fileSystem.publisher.publish(own.handle, publication, lockedBy: data)
         }
         do {
             try upload.requireOpen()

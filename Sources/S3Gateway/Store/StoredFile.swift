@@ -2,6 +2,8 @@
 
 import Base
 import Client
+import ClientData
+import ClientSessions
 import S3Protocol
 
 /// The last reference releases the file and its locks. That can block, so it must not happen on an
@@ -81,7 +83,7 @@ struct ReadCursor {
     /// Copies the next piece, on the chunk servers where that is possible.
     mutating func copyPiece(to target: inout WriteCursor) throws {
         guard !rest.isEmpty else { return }
-        let count = try file.fileSystem.copy(
+        let count = try file.fileSystem.editor.copy(
             file.handle, from: rest.lowerBound, to: target.file.handle, at: target.offset,
             count: min(16 * Self.piece, rest.upperBound - rest.lowerBound))
         guard count > 0 else { throw StoredFile.changed }

@@ -29,7 +29,7 @@ struct Upload {
         let bucket = try ObjectPath(address).bucket
         let trail = try store.walk([], in: bucket).trail
         guard let id, !id.hasExpired(at: store.fileSystem.now) else { throw S3Error.noSuchUpload }
-        let found = try store.fileSystem.describe(
+        let found = try store.fileSystem.publisher.describe(
             path: [ObjectPath.uploads, id.name, Self.dataName], from: trail[0].attributes.inode,
             attribute: StoredRecord.attribute
         ).trail
@@ -170,11 +170,12 @@ extension ObjectStore {
             (publication.umask, publication.name) = (0, Upload.dataName)
             publication.modified = id.initiated
             do {
-                _ = try fileSystem.publish(data.handle, publication)
+                _ = try fileSystem.publisher.publish(data.handle, publication)
                 return id
             } catch FileError.accessDenied where container == nil {
                 guard let steward else { throw FileError.accessDenied }
-                _ = try steward.publish(nil, self.publication(in: top, creating: [missing]))
+                _ = try steward.publisher.publish(
+                    nil, self.publication(in: top, creating: [missing]))
                 // The next attempt finds the directory.
                 throw FileError.exists
             }
@@ -184,7 +185,7 @@ extension ObjectStore {
     package func abortUpload(_ id: UploadID?, of address: ObjectAddress) throws {
         let upload = try Upload(id, of: address, in: self)
         try Upload.whileOpen {
-            try fileSystem.remove(
+            try fileSystem.publisher.remove(
                 upload.directory.inode, Upload.dataName, if: .any, keepsDeleted: false)
         }
         upload.cleanUp()
@@ -281,7 +282,8 @@ extension ObjectStore {
     ) throws {
         @Sendable func remove(_ name: [UInt8]) throws {
             try unlessGone {
-                try fileSystem.remove(directory.inode, name, if: .any, keepsDeleted: false)
+                try fileSystem.publisher.remove(
+                    directory.inode, name, if: .any, keepsDeleted: false)
             }
         }
         // A late part can add a file before it notices that the upload has ended.
@@ -299,7 +301,8 @@ extension ObjectStore {
                     for result in results { try result.get() }
                     return true
                 }
-                try fileSystem.remove(container.inode, name, if: .any, keepsDeleted: false)
+                try fileSystem.publisher.remove(
+                    container.inode, name, if: .any, keepsDeleted: false)
             }
         }
     }
@@ -310,7 +313,7 @@ extension ObjectStore {
             guard let current = try describe([ObjectPath.uploads], in: bucket.inode)[0],
                 current.isEmpty
             else { return }
-            try fileSystem.remove(
+            try fileSystem.publisher.remove(
                 bucket.inode, ObjectPath.uploads, if: .unchanged(current.attributes),
                 keepsDeleted: false)
         } catch let error as FileError

@@ -8,7 +8,6 @@
 //     therefore right if the records are the same afterwards.
 
 import Base
-import Client
 package import S3Protocol
 
 package final class UploadCompletion {

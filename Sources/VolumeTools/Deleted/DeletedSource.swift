@@ -3,6 +3,7 @@
 
 package import Base
 import Client
+import ClientAdmin
 package import Wire
 
 package protocol DeletedSource: Sendable {

@@ -5,6 +5,8 @@
 
 import Base
 import Client
+import ClientData
+import ClientSessions
 import Wire
 
 struct ChangedData: Sendable {

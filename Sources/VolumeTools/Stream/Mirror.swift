@@ -10,7 +10,6 @@
 // had none, it is the snapshot of the previous state.
 
 package import Base
-import Client
 package import MartletKit
 package import Wire
 

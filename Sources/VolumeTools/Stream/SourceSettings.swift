@@ -2,7 +2,6 @@
 // the metadata limit stay behind, because they depend on the hardware of a cell.
 
 package import Base
-import Client
 package import MartletKit
 package import Wire
 

@@ -6,7 +6,6 @@
 //  3. Staged data is used only by a stream with the fingerprint of the one that brought it.
 
 package import Base
-import Client
 package import MartletKit
 import Platform
 import Wire

@@ -1,7 +1,6 @@
 // Writes a snapshot as a stream, whole or as its difference from a base (V13).
 
 package import Base
-import Client
 package import MartletKit
 package import Wire
 

@@ -3,6 +3,7 @@
 
 import Base
 import Client
+import ClientSessions
 import MartletKit
 import Wire
 
@@ -129,7 +130,7 @@ struct StreamStaging {
                     try bytes.withUnsafeBytes { try fileSystem.write(file, at: offset, $0) }
                     progress.add(bytes: bytes.count)
                 case .hole(_, let offset, let length):
-                    try fileSystem.allocate(
+                    try fileSystem.editor.allocate(
                         file, offset..<offset + UInt64(length), isZeroed: true, keepsSize: true)
                 default: throw FileError.invalid
                 }

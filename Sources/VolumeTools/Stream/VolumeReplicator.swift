@@ -5,7 +5,6 @@
 //  2. The holds change only under the claim on the mirror, so two runs cannot interleave.
 
 package import Base
-import Client
 package import MartletKit
 import Wire
 

@@ -1,7 +1,6 @@
 // The difference between two snapshots by paths, for people and scripts.
 
 package import Base
-import Client
 import Glibc
 package import MartletKit
 package import Wire

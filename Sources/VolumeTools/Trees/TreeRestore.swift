@@ -5,7 +5,6 @@
 // removes the staging directories of an earlier attempt.
 
 package import Base
-import Client
 package import MartletKit
 package import Wire
 

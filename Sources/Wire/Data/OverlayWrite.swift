@@ -11,7 +11,9 @@ package struct OverlayWrite: Message {
         case omitted
         case content(Extent)
         /// A block of a frozen layer on the primary's disk, and the visible length of that layer.
-        case layer(ReadRequest, length: UInt32)
+        /// The length must come first. After the request it would share a word with padding, and
+        /// the optimizer of Swift 6.3.1 has mixed undefined bits of that padding into it.
+        case layer(length: UInt32, ReadRequest)
     }
 
     package static let kind = FrameKind.overlayWrite
@@ -32,7 +34,7 @@ package struct OverlayWrite: Message {
         case .content(let extent):
             writer.write(1 as UInt8)
             extent.encodeHeader(into: &writer)
-        case .layer(let read, let length):
+        case .layer(let length, let read):
             writer.write(2 as UInt8)
             read.encode(into: &writer)
             writer.write(length)
@@ -45,7 +47,7 @@ package struct OverlayWrite: Message {
         case 1: fill = .content(try Extent(from: &reader, payload: &payload))
         case 2:
             let read = try ReadRequest(from: &reader, payload: &payload)
-            fill = .layer(read, length: try reader.read(UInt32.self))
+            fill = .layer(length: try reader.read(UInt32.self), read)
         case let tag: throw .invalid(field: "fill", value: UInt64(tag))
         }
     }

@@ -54,6 +54,45 @@ extension ByteReader {
 extension MetadataQuery {
     fileprivate func encode(into writer: inout ByteWriter) {
         switch self {
+        case .read(let read): read.encode(into: &writer)
+        case .session(let call): call.encode(into: &writer)
+        case .admin(let query): query.encode(into: &writer)
+        }
+    }
+
+    /// The three kinds of queries share one range of tags.
+    fileprivate init(tag: UInt8, from reader: inout ByteReader) throws(DecodeError) {
+        if let read = try Read(tag: tag, from: &reader) {
+            self = .read(read)
+        } else if let call = try SessionCall(tag: tag, from: &reader) {
+            self = .session(call)
+        } else if let query = try AdminQuery(tag: tag, from: &reader) {
+            self = .admin(query)
+        } else if tag == 45 {
+            try self.init(resolving: &reader)
+        } else {
+            throw .invalid(field: "metadata query", value: UInt64(tag))
+        }
+    }
+
+    /// Decodes the query `resolve` of protocol 7 as a lookup. The sender also requests an open and
+    /// leases of single names, but accepts a reply without them.
+    private init(resolving reader: inout ByteReader) throws(DecodeError) {
+        let lease = try LeaseRequest(from: &reader)
+        let wantsLease = try reader.readBool()
+        let access = Rights(rawValue: try reader.read())
+        _ = try reader.readList(bound: 32) { (reader) throws(DecodeError) in try reader.readName() }
+        _ = try reader.read(UInt64.self)
+        // A writer would soon recall its own lease of the directory.
+        self =
+            wantsLease && !access.contains(.write)
+            ? .session(.lease(lease)) : .read(.lookup(parent: lease.directory, name: lease.name))
+    }
+}
+
+extension Read {
+    fileprivate func encode(into writer: inout ByteWriter) {
+        switch self {
         case .lookup(let parent, let name):
             writer.write(1 as UInt8)
             writer.write(parent)
@@ -80,63 +119,26 @@ extension MetadataQuery {
             writer.write(inode)
             writer.write(first)
             writer.write(count)
+        case .sets(let sets): writer.put(tag: 10, sets)
+        case .statistics: writer.write(11 as UInt8)
+        case .masters: writer.write(15 as UInt8)
+        case .obstacle(let lock): writer.put(tag: 19, lock)
         case .look(let files):
             writer.write(22 as UInt8)
             writer.writeList(files) { $1.encode(into: &$0) }
-        case .open(let inode):
-            writer.write(8 as UInt8)
-            writer.write(inode)
-        case .close(let inode):
-            writer.write(9 as UInt8)
-            writer.write(inode)
-        case .opened(let inodes, let isAll): writer.put(tag: 25, inodes, isAll)
-        case .share(let inode, let number, let leader): writer.put(tag: 26, inode, number, leader)
-        case .unshare(let inodes, let number): writer.put(tag: 27, inodes, number)
-        case .sets(let sets): writer.put(tag: 10, sets)
-        case .lease(let request):
-            writer.write(37 as UInt8)
-            request.encode(into: &writer)
-        case .downgrade(let leases, let leader): writer.put(tag: 38, leases, leader)
-        case .withdraw(let number): writer.put(tag: 39, number)
-        case .format: writer.write(40 as UInt8)
-        case .checksums(let inode, let cookie): writer.put(tag: 41, inode, cookie)
-        case .entries(let inode, let name): writer.put(tag: 42, inode, name)
-        case .volume(let query): writer.put(tag: 43, query)
-        case .statistics: writer.write(11 as UInt8)
-        case .status: writer.write(12 as UInt8)
-        case .map(let after): writer.put(tag: 13, after)
-        case .operations: writer.write(14 as UInt8)
-        case .masters: writer.write(15 as UInt8)
-        case .order(let order): writer.put(tag: 16, order)
-        case .checkpoint(let slot): writer.put(tag: 17, slot)
-        case .part(let mark, let part, let offset): writer.put(tag: 18, mark, part.rawValue, offset)
-        case .obstacle(let lock): writer.put(tag: 19, lock)
-        case .awaitLock(let lock, let interval): writer.put(tag: 20, lock, interval)
-        case .wanted(let backlog, let leader): writer.put(tag: 21, backlog, leader)
         case .content(let inode, let cookie):
             writer.write(24 as UInt8)
             writer.write(inode)
             writer.write(cookie)
-        case .clients(let last): writer.put(tag: 23, last)
-        case .facts: writer.write(28 as UInt8)
-        case .events(let last): writer.put(tag: 29, last)
         case .keys: writer.write(30 as UInt8)
-        case .permits(let chunks): writer.put(tag: 31, chunks)
-        case .cell(let query): writer.put(tag: 32, query)
-        case .report(let report): writer.put(tag: 33, report)
-        case .openForWriting(let inode):
-            writer.write(34 as UInt8)
-            writer.write(inode)
-        case .writing(let inodes): writer.put(tag: 35, inodes)
-        case .flushed(let inodes): writer.put(tag: 36, inodes)
-        case .abandoned(let version): writer.put(tag: 44, version)
-        case .describe(let request):
-            writer.write(46 as UInt8)
-            request.encode(into: &writer)
+        case .format: writer.write(40 as UInt8)
+        case .checksums(let inode, let cookie): writer.put(tag: 41, inode, cookie)
+        case .entries(let inode, let name): writer.put(tag: 42, inode, name)
+        case .volume(let query): writer.put(tag: 43, query)
         }
     }
 
-    fileprivate init(tag: UInt8, from reader: inout ByteReader) throws(DecodeError) {
+    fileprivate init?(tag: UInt8, from reader: inout ByteReader) throws(DecodeError) {
         switch tag {
         case 1: self = .lookup(parent: try reader.read(), name: try reader.readName())
         case 2: self = .attributes(try reader.read())
@@ -150,33 +152,65 @@ extension MetadataQuery {
         case 7:
             self = .layout(
                 try reader.read(), first: try reader.read(), count: try reader.read())
+        case 10: self = try .sets(reader.get(atMost: Limits.reportedSets))
+        case 11: self = .statistics
+        case 15: self = .masters
+        case 19: self = try .obstacle(to: reader.get())
         case 22: self = try .look(reader.readList(bound: Limits.extendedFiles, FileEnd.init(from:)))
+        case 24: self = .content(try reader.read(), after: try reader.read())
+        case 30: self = .keys
+        case 40: self = .format
+        case 41: self = try .checksums(reader.get(), after: reader.get())
+        case 42: self = try .entries(reader.get(), from: reader.readName())
+        case 43: self = try .volume(reader.get())
+        default: return nil
+        }
+    }
+}
+
+extension SessionCall {
+    fileprivate func encode(into writer: inout ByteWriter) {
+        switch self {
+        case .open(let inode):
+            writer.write(8 as UInt8)
+            writer.write(inode)
+        case .close(let inode):
+            writer.write(9 as UInt8)
+            writer.write(inode)
+        case .awaitLock(let lock, let interval): writer.put(tag: 20, lock, interval)
+        case .wanted(let backlog, let leader): writer.put(tag: 21, backlog, leader)
+        case .opened(let inodes, let isAll): writer.put(tag: 25, inodes, isAll)
+        case .share(let inode, let number, let leader): writer.put(tag: 26, inode, number, leader)
+        case .unshare(let inodes, let number): writer.put(tag: 27, inodes, number)
+        case .permits(let chunks): writer.put(tag: 31, chunks)
+        case .report(let report): writer.put(tag: 33, report)
+        case .openForWriting(let inode):
+            writer.write(34 as UInt8)
+            writer.write(inode)
+        case .writing(let inodes): writer.put(tag: 35, inodes)
+        case .flushed(let inodes): writer.put(tag: 36, inodes)
+        case .lease(let request):
+            writer.write(37 as UInt8)
+            request.encode(into: &writer)
+        case .downgrade(let leases, let leader): writer.put(tag: 38, leases, leader)
+        case .withdraw(let number): writer.put(tag: 39, number)
+        case .abandoned(let version): writer.put(tag: 44, version)
+        case .describe(let request):
+            writer.write(46 as UInt8)
+            request.encode(into: &writer)
+        }
+    }
+
+    fileprivate init?(tag: UInt8, from reader: inout ByteReader) throws(DecodeError) {
+        switch tag {
         case 8: self = .open(try reader.read())
         case 9: self = .close(try reader.read())
+        case 20: self = try .awaitLock(reader.get(), atMost: reader.get())
+        case 21: self = try .wanted(reader.get(), leader: reader.get())
         case 25: self = try .opened(reader.get(atMost: Limits.openFiles), isAll: reader.get())
         case 26: self = try .share(reader.get(), number: reader.get(), leader: reader.get())
         case 27: self = try .unshare(reader.get(atMost: Limits.copies), through: reader.get())
-        case 10: self = try .sets(reader.get(atMost: Limits.reportedSets))
-        case 11: self = .statistics
-        case 12: self = .status
-        case 13: self = try .map(after: reader.get())
-        case 14: self = .operations
-        case 15: self = .masters
-        case 16: self = try .order(reader.get())
-        case 17: self = try .checkpoint(since: reader.get())
-        case 18:
-            self = try .part(
-                reader.get(), CheckpointPart(rawValue: reader.get()), offset: reader.get())
-        case 19: self = try .obstacle(to: reader.get())
-        case 20: self = try .awaitLock(reader.get(), atMost: reader.get())
-        case 21: self = try .wanted(reader.get(), leader: reader.get())
-        case 24: self = .content(try reader.read(), after: try reader.read())
-        case 23: self = try .clients(after: reader.get())
-        case 28: self = .facts
-        case 29: self = try .events(after: reader.get())
-        case 30: self = .keys
         case 31: self = try .permits(reader.get(atMost: Permit.most))
-        case 32: self = try .cell(reader.get())
         case 33: self = try .report(reader.get())
         case 34: self = .openForWriting(try reader.read())
         case 35: self = try .writing(reader.get(atMost: Limits.openFiles))
@@ -184,28 +218,44 @@ extension MetadataQuery {
         case 37: self = .lease(try LeaseRequest(from: &reader))
         case 38: self = try .downgrade(reader.get(atMost: Limits.unlocks), leader: reader.get())
         case 39: self = try .withdraw(reader.get())
-        case 40: self = .format
-        case 41: self = try .checksums(reader.get(), after: reader.get())
-        case 42: self = try .entries(reader.get(), from: reader.readName())
-        case 43: self = try .volume(reader.get())
         case 44: self = try .abandoned(since: reader.get())
-        case 45: self = try Self(resolving: &reader)
         case 46: self = .describe(try DescribeRequest(from: &reader))
-        default: throw .invalid(field: "metadata query", value: UInt64(tag))
+        default: return nil
+        }
+    }
+}
+
+extension AdminQuery {
+    fileprivate func encode(into writer: inout ByteWriter) {
+        switch self {
+        case .status: writer.write(12 as UInt8)
+        case .map(let after): writer.put(tag: 13, after)
+        case .operations: writer.write(14 as UInt8)
+        case .order(let order): writer.put(tag: 16, order)
+        case .checkpoint(let slot): writer.put(tag: 17, slot)
+        case .part(let mark, let part, let offset): writer.put(tag: 18, mark, part.rawValue, offset)
+        case .clients(let last): writer.put(tag: 23, last)
+        case .facts: writer.write(28 as UInt8)
+        case .events(let last): writer.put(tag: 29, last)
+        case .cell(let query): writer.put(tag: 32, query)
         }
     }
 
-    /// Decodes the query `resolve` of protocol 7 as a lookup. The sender also requests an open and
-    /// leases of single names, but accepts a reply without them.
-    private init(resolving reader: inout ByteReader) throws(DecodeError) {
-        let lease = try LeaseRequest(from: &reader)
-        let wantsLease = try reader.readBool()
-        let access = Rights(rawValue: try reader.read())
-        _ = try reader.readList(bound: 32) { (reader) throws(DecodeError) in try reader.readName() }
-        _ = try reader.read(UInt64.self)
-        // A writer would soon recall its own lease of the directory.
-        self =
-            wantsLease && !access.contains(.write)
-            ? .lease(lease) : .lookup(parent: lease.directory, name: lease.name)
+    fileprivate init?(tag: UInt8, from reader: inout ByteReader) throws(DecodeError) {
+        switch tag {
+        case 12: self = .status
+        case 13: self = try .map(after: reader.get())
+        case 14: self = .operations
+        case 16: self = try .order(reader.get())
+        case 17: self = try .checkpoint(since: reader.get())
+        case 18:
+            self = try .part(
+                reader.get(), CheckpointPart(rawValue: reader.get()), offset: reader.get())
+        case 23: self = try .clients(after: reader.get())
+        case 28: self = .facts
+        case 29: self = try .events(after: reader.get())
+        case 32: self = try .cell(reader.get())
+        default: return nil
+        }
     }
 }

@@ -36,7 +36,7 @@ package struct MastersView: Supplemented, Listed {
     package var end: Slot
     /// Bytes that are free on the file system of its disk; the highest number: not known yet.
     package var free: UInt64
-    /// Nil in the reply to `MetadataQuery.masters`.
+    /// Nil in the reply to `Read.masters`.
     package var supplement: MasterVote?
 
     package init(

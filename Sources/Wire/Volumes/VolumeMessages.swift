@@ -157,7 +157,7 @@ package enum VolumeReply: Hashable, Coded {
     case sourceSettings([UInt8])
     /// `isSweeping`: the next query may find more work at once.
     case jobs([LayerJob], isSweeping: Bool)
-    /// Answers the poll `MetadataQuery.wanted`.
+    /// Answers the poll `SessionCall.wanted`.
     case recalls([VolumeRecall])
     case space(VolumeSpace)
     case deletedEntries([DeletedEntry], next: DeletedKey?)

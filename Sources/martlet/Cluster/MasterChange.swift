@@ -2,6 +2,7 @@
 
 import Base
 import Client
+import ClientSessions
 import MartletAdmin
 import MartletKit
 import Node

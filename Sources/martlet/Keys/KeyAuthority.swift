@@ -3,6 +3,7 @@
 import ArgumentParser
 import Base
 import Client
+import ClientSessions
 import MartletAdmin
 import MartletKit
 import Transport

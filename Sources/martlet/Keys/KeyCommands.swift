@@ -4,6 +4,8 @@
 import ArgumentParser
 import Base
 import Client
+import ClientAdmin
+import ClientSessions
 import Glibc
 import MartletAdmin
 import MartletKit

@@ -8,7 +8,7 @@
 
 import ArgumentParser
 import Base
-import Client
+import ClientSessions
 import Glibc
 import MartletAdmin
 import MartletKit

@@ -1,7 +1,7 @@
 // The ports of a cell that was made elsewhere, or long ago: somebody else may have them now.
 
 import Base
-import Client
+import ClientSessions
 import Glibc
 import MartletKit
 import Wire

@@ -2,6 +2,7 @@
 
 import Base
 import Client
+import ClientSessions
 import Glibc
 import MartletAdmin
 import MartletKit

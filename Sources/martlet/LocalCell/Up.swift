@@ -12,7 +12,6 @@
 
 import ArgumentParser
 import Base
-import Client
 import Glibc
 import MartletAdmin
 import MartletKit

@@ -7,7 +7,7 @@
 
 import ArgumentParser
 import Base
-import Client
+import ClientSessions
 import Glibc
 import MartletKit
 import Mount

@@ -3,6 +3,7 @@
 
 import Base
 import Client
+import ClientSessions
 import Glibc
 import Logging
 import MartletKit

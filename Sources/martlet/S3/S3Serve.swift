@@ -3,6 +3,8 @@
 import ArgumentParser
 import Base
 import Client
+import ClientData
+import ClientSessions
 import Glibc
 import Logging
 import MartletKit

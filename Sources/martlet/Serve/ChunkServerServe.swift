@@ -3,7 +3,7 @@
 import ArgumentParser
 import Base
 import ChunkServer
-import Client
+import ClientSessions
 import Logging
 import MartletAdmin
 import MartletKit

@@ -2,7 +2,7 @@
 // is still running. A cloned machine thus stops before it contacts a master (S8).
 
 import Base
-import Client
+import ClientSessions
 import MartletKit
 import Platform
 import Store

@@ -4,7 +4,7 @@
 
 import Base
 import ChunkServer
-import Client
+import ClientSessions
 import Logging
 import MartletKit
 import Node

@@ -7,6 +7,7 @@
 import Base
 import ChunkServer
 import Client
+import ClientSessions
 import MartletAdmin
 import MartletKit
 import Node

@@ -2,6 +2,8 @@
 
 import Base
 import Client
+import ClientSessions
+import LayerWorker
 import Logging
 import Platform
 import Synchronization

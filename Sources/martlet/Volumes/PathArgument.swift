@@ -1,7 +1,7 @@
 // The path arguments of volume commands: paths in the cell, or on a mount of it.
 
 import Base
-import Client
+import ClientAdmin
 import Glibc
 import MartletKit
 import Mount

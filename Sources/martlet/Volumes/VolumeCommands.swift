@@ -3,6 +3,7 @@
 import ArgumentParser
 import Base
 import Client
+import ClientAdmin
 import Glibc
 import MartletAdmin
 import MartletKit

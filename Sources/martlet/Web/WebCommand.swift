@@ -2,7 +2,7 @@
 
 import ArgumentParser
 import Base
-import Client
+import ClientSessions
 import MartletAdmin
 import MartletKit
 import Transport

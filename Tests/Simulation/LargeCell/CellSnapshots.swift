@@ -19,7 +19,7 @@ extension ModelCell {
         var taken: [BarrierNumber] = []
         for tenant in tenants {
             try wait("snapshot of volume \(tenant.volume)") { () throws(CellFailure) in
-                let reply = try ask(.volume(.snapshots(tenant.volume)))
+                let reply = try ask(.read(.volume(.snapshots(tenant.volume))))
                 guard case .volume(.snapshots(let all)) = reply else {
                     throw CellFailure("the list of snapshots is \(reply)")
                 }

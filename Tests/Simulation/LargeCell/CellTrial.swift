@@ -101,7 +101,7 @@ package final class CellTrial {
     private func writeCheckpoint(of cell: ModelCell) throws(CellFailure) -> Interval {
         guard let leader = cell.leader else { throw CellFailure("the cell has no leader") }
         let began = cell.now
-        let reply = try cell.ask(.checkpoint(since: leader.applied.next))
+        let reply = try cell.ask(.admin(.checkpoint(since: leader.applied.next)))
         guard case .checkpoint = reply else { throw CellFailure("the checkpoint is \(reply)") }
         return cell.now - began
     }

@@ -150,7 +150,7 @@ final class ModelCell {
 
     /// Whether the leader counts every set as healthy, and the disks agree.
     func isHealthy() throws(CellFailure) -> Bool {
-        let reply = try ask(.cell(.status(after: ServerID(rawValue: .max))))
+        let reply = try ask(.admin(.cell(.status(after: ServerID(rawValue: .max)))))
         guard case .cell(.status(let status, _)) = reply else {
             throw CellFailure("the status is \(reply)")
         }

@@ -82,7 +82,7 @@ final class ModelClient: CellEndpoint {
     }
 
     private func poll(leader: UInt64, _ onRecall: @escaping (VolumeRecall) -> Void) {
-        ask(.wanted(Backlog(), leader: leader)) { [self] reply in
+        ask(.session(.wanted(Backlog(), leader: leader))) { [self] reply in
             guard !isStopping else { return }
             if case .wanted(_, _, let leader) = reply { return poll(leader: leader, onRecall) }
             if case .volume(.recalls(let recalls)) = reply {

@@ -21,7 +21,7 @@ final class ModelWorker {
 
     func fetchJobs() {
         guard disk.isUp else { return network.after(Self.idlePause.last, fetchJobs) }
-        client.ask(.volume(.jobs(declined: []))) { [self] reply in
+        client.ask(.read(.volume(.jobs(declined: [])))) { [self] reply in
             guard case .volume(.jobs(let jobs, let isSweeping)) = reply else {
                 return client.fail("get jobs", reply)
             }

@@ -98,7 +98,9 @@ final class ModelWriter {
     }
 
     private func answerRecalls() {
-        if recalls.remove(.flush) != nil { client.ask(.volume(.flushed(tenant.volume))) { _ in } }
+        if recalls.remove(.flush) != nil {
+            client.ask(.read(.volume(.flushed(tenant.volume)))) { _ in }
+        }
         guard recalls.remove(.release) != nil, lease.take() != nil else { return }
         client.change(.volume(.release(tenant.volume, through: leaseRequests))) { [self] outcome in
             if outcome != .done { client.fail("release", outcome) }

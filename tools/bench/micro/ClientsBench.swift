@@ -4,6 +4,7 @@
 
 import Base
 import Client
+import ClientSessions
 @preconcurrency import Glibc
 import Wire
 

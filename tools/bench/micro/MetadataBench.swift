@@ -3,6 +3,7 @@
 
 import Base
 import Client
+import ClientSessions
 @preconcurrency import Glibc
 import Synchronization
 import Transport

@@ -3,6 +3,7 @@
 
 import Base
 import Client
+import ClientSessions
 @preconcurrency import Glibc
 import Synchronization
 import Transport
@@ -49,7 +50,7 @@ final class PipelinedStats: Sendable {
 
     private func ask(_ index: Int, _ connection: PeerConnection) {
         state.withLock { $0.underWay += 1 }
-        let request = MetadataRequest(session: .none, query: .attributes(files[index]))
+        let request = MetadataRequest(session: .none, query: .read(.attributes(files[index])))
         let start = ContinuousClock.now
         connection.start(request.frame(), timeout: Limits.requestTimeout) { result in
             let now = ContinuousClock.now

@@ -1,0 +1,271 @@
+// The administration interface of a cell: status, queries, operations and verification.
+
+package import Base
+package import Client
+package import ClientData
+import ClientMetadata
+import ClientPure
+package import ClientSessions
+import Platform
+package import Wire
+
+extension FileSystem {
+    package var admin: AdminClient { AdminClient(metadata: metadata, data: data, timeout: timeout) }
+}
+
+/// Calls block like those of the file system.
+package struct AdminClient: Sendable {
+    let metadata: MetadataClient
+    let data: DataPath
+    let timeout: Interval?
+
+    private func deadline(_ cancellation: Cancellation?) -> Deadline {
+        Deadline(timeout, cancellation)
+    }
+
+    package func status(_ cancellation: Cancellation? = nil) throws(FileError) -> CellStatus {
+        var earlier: CellStatus?
+        while true {
+            let reply: CellReply
+            do throws(FileError) {
+                reply = try query(.status(after: earlier?.servers.last?.id), cancellation)
+            } catch {
+                // A leader of an older release has no pages.
+                guard error == .notSupported else { throw error }
+                return try metadata.ask(.wholeStatus(), deadline(cancellation))
+            }
+            guard case .status(var page, let isLast) = reply else { throw .io }
+            page.servers = (earlier?.servers ?? []) + page.servers
+            if isLast { return page }
+            earlier = page
+        }
+    }
+
+    /// Sends an operator's query. Errors: notSupported, if the leader runs an older release.
+    package func query(_ query: CellQuery, _ cancellation: Cancellation? = nil) throws(FileError)
+        -> CellReply
+    {
+        try metadata.ask(.cell(query), deadline(cancellation))
+    }
+
+    package func sets(
+        _ ids: [SetID], _ cancellation: Cancellation? = nil
+    ) throws(FileError) -> [SetView] {
+        try data.routes.fetch(ids, deadline(cancellation))
+    }
+
+    package func map(after last: SetID, _ cancellation: Cancellation?) throws(FileError) -> SetMap {
+        try metadata.ask(.map(after: last), deadline(cancellation))
+    }
+
+    /// The allocated chunks of a file of this size, with all their layers, by ascending index.
+    package func places(
+        of inode: InodeID, size: UInt64, _ cancellation: Cancellation? = nil
+    ) throws(FileError) -> [LayoutChunk] {
+        let count = UInt32((size + UInt64(Limits.chunk) - 1) / UInt64(Limits.chunk))
+        var chunks: [LayoutChunk] = []
+        for first in stride(from: 0, to: count, by: SetRoutes.pageLength) {
+            let page = min(count - first, UInt32(SetRoutes.pageLength))
+            let layout = try metadata.ask(
+                .layout(inode, first: first, count: page), deadline(cancellation))
+            guard layout.isLayered else {
+                chunks += layout.chunks
+                continue
+            }
+            for index in first..<first + page {
+                let chain = try data.layers.chain(of: inode, index: index, deadline(cancellation))
+                chunks += chain.layers.map { LayoutChunk(chunk: $0.chunk, set: $0.set) }
+            }
+        }
+        return chunks
+    }
+
+    /// The operations that operators have requested, and the progress of backfills.
+    package func operations(
+        _ cancellation: Cancellation? = nil
+    ) throws(FileError) -> CellOperations {
+        try metadata.ask(.operations(), deadline(cancellation))
+    }
+
+    /// The settings of the cell, including temporary ones.
+    package func facts(
+        _ cancellation: Cancellation? = nil
+    ) throws(FileError) -> CellFacts {
+        try metadata.ask(.facts(), deadline(cancellation))
+    }
+
+    /// All client keys and tokens; for a restricted client, only its own. Errors as `facts`.
+    package func keys(_ cancellation: Cancellation? = nil) throws(FileError) -> [ClientKey] {
+        if let all = try pagedKeys(isExpired: false, cancellation) { return all }
+        let deadline = deadline(cancellation)
+        // A token opens one session, and reveals its content only in that session.
+        let session = try metadata.masters.session(deadline)
+        return try metadata.ask(.keys(), in: session, deadline)
+    }
+
+    /// The client keys that can be renewed. A restricted client sees none.
+    package func expiredKeys(_ cancellation: Cancellation? = nil) throws(FileError) -> [ClientKey] {
+        if let all = try pagedKeys(isExpired: true, cancellation) { return all }
+        guard let reply = try queryIfAvailable(.expiredKeys, cancellation) else { return [] }
+        guard case .expiredKeys(let keys) = reply else { throw .io }
+        return keys
+    }
+
+    /// Looks a name up among the valid keys and tokens, or among the expired keys.
+    package func key(named name: String, isExpired: Bool, _ cancellation: Cancellation? = nil)
+        throws(FileError) -> ClientKey?
+    {
+        guard name.utf8.count <= ClientKey.nameLength else { return nil }
+        var found = try keyPage(
+            KeySelection(first: name, count: 1, isExpired: isExpired), cancellation)
+        if found == nil { found = try isExpired ? expiredKeys(cancellation) : keys(cancellation) }
+        return found?.first { $0.name == name }
+    }
+
+    /// The requests of the cell key and of each client key; nil under an older leader.
+    package func keyUse(_ cancellation: Cancellation? = nil) throws(FileError) -> [KeyUse]? {
+        var all: [KeyUse] = []
+        while let reply = try queryIfAvailable(.keyUse(after: all.last?.id), cancellation) {
+            guard case .keyUse(let page) = reply else { throw .io }
+            all += page
+            if page.count < KeyUse.page { return all }
+        }
+        return nil
+    }
+
+    private func pagedKeys(isExpired: Bool, _ cancellation: Cancellation?) throws(FileError)
+        -> [ClientKey]?
+    {
+        var all: [ClientKey] = []
+        var next = KeySelection(first: "", count: UInt16(ClientKey.bound), isExpired: isExpired)
+        while let page = try keyPage(next, cancellation) {
+            guard page.count == ClientKey.bound, let last = page.last else { return all + page }
+            all += page.dropLast()
+            next.first = last.name
+        }
+        return nil
+    }
+
+    private func keyPage(_ selection: KeySelection, _ cancellation: Cancellation?)
+        throws(FileError) -> [ClientKey]?
+    {
+        guard let reply = try queryIfAvailable(.keys(selection), cancellation) else { return nil }
+        guard case .keys(let page) = reply else { throw .io }
+        return page
+    }
+
+    /// Returns nil for a restricted client, and if the leader runs an older release.
+    private func queryIfAvailable(_ wanted: CellQuery, _ cancellation: Cancellation?)
+        throws(FileError) -> CellReply?
+    {
+        guard !metadata.masters.isRestricted else { return nil }
+        do throws(FileError) {
+            return try query(wanted, cancellation)
+        } catch {
+            guard error == .notSupported else { throw error }
+            return nil
+        }
+    }
+
+    /// The cell's date.
+    package func now(_ cancellation: Cancellation? = nil) throws(FileError) -> Timestamp {
+        _ = try metadata.masters.session(deadline(cancellation))
+        return metadata.masters.writeTime()
+    }
+    package func masters(_ cancellation: Cancellation? = nil) throws(FileError) -> Membership {
+        try metadata.ask(.membership(), deadline(cancellation))
+    }
+
+    /// The events after number `last`. Errors as `facts`.
+    package func events(
+        after last: UInt64 = 0, _ cancellation: Cancellation? = nil
+    ) throws(FileError) -> [CellEvent] {
+        var all: [CellEvent] = []
+        while true {
+            let page = try metadata.ask(
+                .events(after: all.last?.number ?? last), deadline(cancellation))
+            guard !page.isEmpty else { return all }
+            all += page
+        }
+    }
+
+    /// All clients that have a session, by ascending session.
+    package func clients(
+        _ cancellation: Cancellation? = nil
+    ) throws(FileError) -> [ClientView] {
+        var all: [ClientView] = []
+        while true {
+            let last = all.last?.session ?? .none
+            let page = try metadata.ask(.clients(after: last), deadline(cancellation))
+            guard !page.isEmpty else { return all }
+            all += page
+        }
+    }
+
+    /// Requests a membership change of the masters (M17); `status` shows its result. A refusal
+    /// means that nothing changed. The request is retried after a timeout, and the retry of an
+    /// accepted request may be refused.
+    package func order(
+        _ order: MasterOrder, _ cancellation: Cancellation? = nil
+    ) throws(FileError) -> Refusal? {
+        try metadata.ask(.order(order), deadline(cancellation)).refusal()
+    }
+
+    /// A metadata checkpoint that contains every change completed before the call.
+    package func checkpoint(
+        _ cancellation: Cancellation? = nil
+    ) throws(FileError) -> CheckpointMark {
+        let now = try status(cancellation).applied
+        return try metadata.ask(.checkpoint(since: now), deadline(cancellation))
+    }
+
+    /// Reads one part of a checkpoint. Errors: stale, if the leader has deleted the checkpoint.
+    package func part(
+        _ part: CheckpointPart, of mark: CheckpointMark, _ cancellation: Cancellation? = nil
+    ) throws(FileError) -> [UInt8] {
+        var bytes: [UInt8] = []
+        while true {
+            let query = Query.part(part, of: mark, offset: UInt32(bytes.count))
+            let (length, page) = try metadata.ask(query, deadline(cancellation))
+            guard !page.isEmpty, length <= UInt32(Limits.checkpointBlock) else { throw .io }
+            bytes += page
+            if bytes.count >= Int(length) { return bytes }
+        }
+    }
+
+    /// Applies an operation exactly once (M12). A refusal means that nothing changed.
+    package func operate(
+        _ operation: Operation, _ cancellation: Cancellation? = nil
+    ) throws(FileError) -> Refusal? {
+        try metadata.change(.operate(operation), deadline(cancellation)).refusal()
+    }
+
+    /// Compares the replicas of each stored block of a file, and calls `body` with the result
+    /// (C18). Concurrent writes can make replicas differ, so such blocks are read again.
+    package func verify(
+        _ file: OpenFile, _ cancellation: Cancellation? = nil,
+        _ body: (BlockCopies) -> Void
+    ) throws(FileError) {
+        let size = file.node.state.withLock { $0.size }
+        var offset: UInt64 = 0
+        while offset < size {
+            let block = FileBlock(rawValue: UInt32(offset / UInt64(Limits.block)))
+            if let copies = try data.replicas.copies(
+                of: block, of: file.node, deadline(cancellation))
+            {
+                body(copies)
+            }
+            offset += UInt64(Limits.block)
+        }
+    }
+}
+
+extension Outcome {
+    fileprivate func refusal() throws(FileError) -> Refusal? {
+        switch self {
+        case .done: nil
+        case .refused(let refusal): refusal
+        default: throw .io
+        }
+    }
+}

@@ -1,0 +1,252 @@
+// The only sender of block reads. It knows replica sets and permits, but no files.
+//
+//   call      replicas                                   callers
+//   read      each in turn, until one returns the data   ReplicaReader, LayerRequests
+//   start     one, without waiting                       BlockFetcher
+//   confirm   the primary and then one backup            ReplicaSelector
+//   request   none; a chunk server makes the read        BlockFiller, ChunkCopier
+//
+// Invariant: a request names a record number that covers every write before `BlockRead.heardAt`, or
+// none. Without a number, only a primary that holds its lease answers (C11, C13).
+
+package import Base
+import ClientMetadata
+package import ClientPure
+package import ClientSessions
+import Platform
+import Transport
+import Wire
+
+/// Consecutive blocks of one chunk or layer.
+package struct BlockRead {
+    let set: SetID
+    let chunk: ChunkID
+    let truncation: UInt32
+    let cuts: [Cut]
+    let block: UInt16
+    /// 0 requests the stored size of each block from `block` on.
+    let count: Int
+    /// The replica must have all writes that had completed by this time.
+    let heardAt: Instant
+}
+
+extension BlockRead {
+    /// A read of the present content of a layer. `cuts` apply only if the layer is not frozen.
+    package init(_ layer: ChunkLayer, cuts: [Cut] = [], block: UInt16, count: Int) {
+        self.init(
+            set: layer.set, chunk: layer.chunk, truncation: layer.bounds.truncation,
+            cuts: layer.bounds.isFrozen ? [] : cuts, block: block, count: count,
+            heardAt: BootClock.now())
+    }
+}
+
+enum BlockAnswer<Content> {
+    case content(Content)
+    /// Every replica that was asked has a wrong checksum, on disk or in transit.
+    case damaged
+    /// The file has changed, or the session has ended. No other replica can help.
+    case outdated, fenced
+    /// A server did not reply, or cannot serve the set now.
+    case unavailable
+}
+
+package final class BlockSource: Sendable {
+    /// The shortest time that a live server gets for a read. It covers a hard disk's first reply,
+    /// for which there is no measurement yet.
+    private static let replyTimeout = Interval.milliseconds(1_500)
+    /// `start` leaves a silent server sooner than the `read` that follows its failure.
+    package static let fetchTimeouts = RequestTimeouts(
+        silence: .milliseconds(500), reply: replyTimeout, includesConnect: true)
+    private static let timeouts = RequestTimeouts(silence: .seconds(1), reply: replyTimeout)
+
+    private let metadata: MetadataClient
+    private let routes: SetRoutes
+    private let pool: ConnectionPool
+
+    init(metadata: MetadataClient, routes: SetRoutes, pool: ConnectionPool) {
+        (self.metadata, self.routes, self.pool) = (metadata, routes, pool)
+    }
+
+    // MARK: Requests
+
+    /// Returns nil unless the location of the set and the permit are cached.
+    func request(for read: BlockRead, in session: ClientSession) -> ReadRequest? {
+        metadata.masters.cachedPermits(.read, on: CollectionOfOne(read.chunk), session)
+            .flatMap { request(for: read, $0, session) }
+    }
+
+    private func request(for read: BlockRead, _ permits: [Permit], _ session: ClientSession)
+        -> ReadRequest?
+    {
+        guard let view = routes.view(of: read.set) else { return nil }
+        return ReadRequest(
+            context: ChunkContext(
+                set: read.set, epoch: view.configuration.epoch, session: session.id,
+                truncation: read.truncation, cuts: read.cuts, permits: permits),
+            chunk: read.chunk, block: read.block, count: UInt16(read.count),
+            backupFrom: routes.numbers { $0.number(of: read.set, heard: read.heardAt) })
+    }
+
+    /// Whether this client knows the record number with which a backup serves the read.
+    func mayUseBackups(for read: BlockRead) -> Bool {
+        routes.numbers { $0.number(of: read.set, heard: read.heardAt) } != nil
+    }
+
+    // MARK: Reads that wait
+
+    /// Sends the reads concurrently. Each tries every replica of its set once, or only `replica`.
+    /// `decode` receives the index of a read, and returns nil if its data is damaged.
+    /// Errors: accessDenied, interrupted, timedOut.
+    func read<Content>(
+        _ reads: [BlockRead], from replica: DiskLocation? = nil, in session: ClientSession,
+        _ deadline: Deadline, decode: (Int, [ReadReply]) -> Content?
+    ) throws(FileError) -> [BlockAnswer<Content>] {
+        if replica == nil { prepareBackups(for: reads, deadline) }
+        let views = reads.map { routes.view(of: $0.set) }
+        var untried = views.map { view in
+            (replica.map { [$0] } ?? view.map(routes.readers) ?? [])[...]
+        }
+        var answers: [BlockAnswer<Content>] = views.map { $0 == nil ? .unavailable : .damaged }
+        while true {
+            var calls: [(index: Int, call: ReplicaCall)] = []
+            for (index, read) in reads.enumerated() {
+                guard let location = untried[index].popFirst() else { continue }
+                guard !session.isDead,
+                    let permits = try metadata.permits(.read, on: [read.chunk], session, deadline)
+                else {
+                    (answers[index], untried[index]) = (session.isDead ? .fenced : .outdated, [])
+                    continue
+                }
+                guard let frame = request(for: read, permits, session)?.frame() else {
+                    (answers[index], untried[index]) = (.unavailable, [])
+                    continue
+                }
+                calls.append((index, ReplicaCall(frame, to: location, isMeasured: read.count > 0)))
+            }
+            if calls.isEmpty { return answers }
+            let replies = try pool.call(calls.map(\.call), for: .reading, Self.timeouts, deadline)
+            for ((index, call), frames) in zip(calls, replies) {
+                let answer = classify(frames, from: call.location.disk, reads[index], session) {
+                    decode(index, $0)
+                }
+                switch answer {
+                case .damaged: break
+                case .unavailable: answers[index] = answer
+                case .content, .outdated, .fenced: (answers[index], untried[index]) = (answer, [])
+                }
+            }
+        }
+    }
+
+    /// Gets the record numbers for the sets in which a backup is asked first. Otherwise that backup
+    /// would refuse, and the read would wait for the failed primary a second time.
+    private func prepareBackups(for reads: [BlockRead], _ deadline: Deadline) {
+        let sets = reads.filter { read in
+            guard !mayUseBackups(for: read), let view = routes.view(of: read.set) else {
+                return false
+            }
+            return routes.readers(of: view).first?.disk != view.configuration.primary
+        }.map(\.set)
+        guard !sets.isEmpty else { return }
+        routes.refresh(Set(sets).sorted(), within: MasterSession.briefTimeout, deadline)
+    }
+
+    /// Also marks a silent or damaged disk as suspect.
+    private func classify<Content>(
+        _ frames: [Frame], from disk: DiskID, _ read: BlockRead, _ session: ClientSession,
+        decode: ([ReadReply]) -> Content?
+    ) -> BlockAnswer<Content> {
+        let replies = Self.decode(frames)
+        let status = replies.last?.status
+        session.apply(status, to: [read.chunk])
+        let answer: BlockAnswer<Content> =
+            switch status {
+            case .done: decode(replies).map { .content($0) } ?? .damaged
+            case .damaged: .damaged
+            case .outdated: .outdated
+            case .fenced: .fenced
+            default: .unavailable
+            }
+        let isSuspect = if case .damaged = answer { true } else { status == nil }
+        routes.suspect(disk, isSuspect)
+        return answer
+    }
+
+    /// Returns no replies if one frame is malformed.
+    private static func decode(_ frames: [Frame]) -> [ReadReply] {
+        let replies = frames.compactMap { try? ReadReply($0) }
+        return replies.count == frames.count ? replies : []
+    }
+
+    /// Asks the primary whether an operator has given up a block that no replica can read.
+    package func isGivenUp(_ read: BlockRead, in session: ClientSession, _ deadline: Deadline)
+        throws(FileError) -> Bool
+    {
+        guard let primary = routes.view(of: read.set).flatMap(SetRoutes.primary),
+            var request = request(for: read, in: session)
+        else { return false }
+        request.backupFrom = nil
+        let call = ReplicaCall(request.frame(), to: primary)
+        let reply = Self.decode(try pool.call([call], for: .reading, Self.timeouts, deadline)[0])
+            .last
+        return reply?.status == .damaged && reply?.pieces.first?.extent.codec == .lost
+    }
+
+    // MARK: Reads that do not wait
+
+    /// Sends a request to one replica. With `pages`, the replica may omit the rest of the block.
+    /// Unless the request `isUrgent`, it leaves with the next one to that server. `completion` runs
+    /// on any thread.
+    func start(
+        _ request: ReadRequest, pages: Range<Int>? = nil, at replica: DiskLocation,
+        isUrgent: Bool = true,
+        completion: @escaping @Sendable (Result<[ReadReply], TransportError>) -> Void
+    ) {
+        let partial = pages.map { PageRequest(read: request, pages: $0).frame() }
+        let whole = ConnectionPool.Fallback(version: Feature.pageReads.version) { request.frame() }
+        let received = Monitor<[Frame]>([])
+        pool.start(
+            partial ?? whole.frame(), to: replica, for: .reading, Self.fetchTimeouts,
+            isMeasured: request.count > 0, fallback: partial == nil ? nil : whole,
+            isUrgent: isUrgent
+        ) { result in
+            switch result {
+            case .failure(let error):
+                if error == .timedOut, request.count > 0 { self.routes.suspect(replica.disk, true) }
+                completion(.failure(error))
+            case .success(let frame):
+                let frames = received.withLock { frames in
+                    frames.append(frame)
+                    return frames
+                }
+                if ReadReply.isLast(frame) { completion(.success(Self.decode(frames))) }
+            }
+        }
+    }
+
+    /// Calls `completion` with the primary's last committed record if the backup has it too. Both
+    /// servers answer `query`, which requests no block, from their index.
+    func confirm(
+        _ backup: DiskLocation, against primary: DiskLocation, _ query: ReadRequest,
+        completion: @escaping @Sendable (RecordNumber?) -> Void
+    ) {
+        lastRecord(of: primary, query, from: nil) { number in
+            guard let number else { return completion(nil) }
+            self.lastRecord(of: backup, query, from: number) {
+                completion($0 == nil ? nil : number)
+            }
+        }
+    }
+
+    private func lastRecord(
+        of replica: DiskLocation, _ query: ReadRequest, from number: RecordNumber?,
+        _ completion: @escaping @Sendable (RecordNumber?) -> Void
+    ) {
+        var query = query
+        query.backupFrom = number
+        start(query, at: replica) { result in
+            let reply = try? result.get().last
+            completion(reply?.status == .done ? reply?.number : nil)
+        }
+    }
+}

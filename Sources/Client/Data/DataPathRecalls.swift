@@ -1,0 +1,81 @@
+// The work on open files that the return of a right needs.
+
+package import Base
+package import ClientMetadata
+package import ClientPure
+package import ClientSessions
+import Platform
+
+extension DataPath: OpenFiles {
+    package var inodes: [InodeID] { table.nodes.map(\.inode) }
+    package var written: [InodeID] { Set(flushList.nodes.map(\.inode)).sorted() }
+    package func isOpen(_ inode: InodeID) -> Bool { table.isOpen(inode) }
+
+    package func use(of inode: InodeID) -> FileUse? {
+        table.node(inode)?.state.withLock {
+            FileUse(
+                inode: inode, volume: $0.label.volume, hasWriter: $0.handles.writers > 0,
+                isBusy: !$0.buffer.isClean || $0.writes.isWriting,
+                oldestWrite: $0.buffer.oldestWrite,
+                isRegistered: $0.handles.opens > 0)
+        }
+    }
+    package func awaitLastWriter(of inode: InodeID, until end: Instant) {
+        table.node(inode)?.state.wait(atMost: end - BootClock.now()) {
+            $0.handles.writers == 0 ? () : nil
+        }
+    }
+
+    package func settle(_ inode: InodeID, _ deadline: Deadline) throws(FileError) {
+        if let node = table.node(inode) { try flusher.settle(node, deadline) }
+    }
+    package func settle(_ inodes: [InodeID], _ deadline: Deadline) throws(FileError) {
+        try flusher.settle(inodes.compactMap(table.node), deadline)
+    }
+    package func flush(_ inodes: [InodeID], _ deadline: Deadline) throws(FileError) {
+        try flusher.flush(inodes.compactMap(table.node), deadline)
+    }
+    package func commitAcknowledged(_ inodes: [InodeID], _ deadline: Deadline) throws(FileError) {
+        try flusher.commitAcknowledged(inodes.compactMap(table.node), deadline)
+    }
+
+    package func writeMappedPages(of inodes: [InodeID]) {
+        let mapped = inodes.compactMap(table.node).filter { node in
+            node.state.withLock { $0.handles.mappers > 0 && $0.size > 0 }
+        }
+        // The kernel writes dirty pages before it drops them.
+        for node in mapped { node.state.withLock { $0.pages.order.noteChange() } }
+        invalidations.finish(mapped)
+    }
+
+    package func dropClosed(_ inodes: [InodeID], isUrgent: Bool) {
+        for node in inodes.compactMap(table.node) { table.release(node, isUrgent: isUrgent) }
+    }
+
+    package func register(_ inode: InodeID, by open: (Bool) throws(FileError) -> Void)
+        throws(FileError)
+        -> Bool
+    {
+        guard let node = table.node(inode) else { return false }
+        try open(node.state.withLock { $0.isWritable })
+        node.state.withLock { $0.handles.countOpen() }
+        return true
+    }
+
+    package func adopt(_ attributes: Attributes, _ layout: Layout) -> CacheTag? {
+        table.node(attributes.inode)?.state.update { state in
+            state.adopt(attributes, layout, first: 0, count: 0)
+            return state.validity.tag
+        }
+    }
+
+    package func noteLostWriter() { invalidations.noteLostWriter() }
+
+    package func reportLoss(of inodes: [InodeID], in directories: [InodeID], _ description: String)
+    {
+        losses.recordNames(in: directories)
+        for inode in inodes { losses.record(inode, .io, description, scope: .anyChange) }
+        table.noteLoss(of: inodes)
+        budget.noteLoss()
+    }
+}

@@ -1,0 +1,182 @@
+// Changes that were lost after their calls had succeeded (K6). Each loss is logged with its path,
+// and fails the next sync that covers it.
+
+package import Base
+import ClientMetadata
+package import ClientSessions
+import Logging
+import Platform
+import Synchronization
+import Wire
+
+package final class LossLog: Sendable {
+    private struct State {
+        var pending: PendingErrors
+        var count = 0
+        var firstPaths: [String] = []
+        var counted = RecentTable<InodeID, Bool>(generation: 16_384)
+        var noted = RecentTable<InodeID, Instant>(generation: 256)
+        var error = FileError.io
+        /// The next sync of the whole client fails, and the next sync of all its names.
+        var failsSync = false
+        var failsNameSync = false
+        /// Destructive calls fail if they begin before this time.
+        var removalsResume = Instant.zero
+        var summaryRecord = RecoveryLog.Entry.none
+    }
+    private static let logPause = Interval.seconds(10)
+    private static let removalPause = Interval.seconds(5)
+
+    private let names: NameHints
+    private let recovery: RecoveryLog?
+    private let state: Mutex<State>
+
+    init(names: NameHints, recovery: RecoveryLog? = nil) {
+        (self.names, self.recovery) = (names, recovery)
+        state = Mutex(State(pending: PendingErrors(recovery)))
+    }
+
+    // MARK: Losses
+
+    /// Logs a loss that an open descriptor will report. A file's blocks fail one by one, so further
+    /// losses of the file are not logged for a while.
+    func note(_ inode: InodeID, _ error: FileError, _ description: String) {
+        let now = BootClock.now()
+        let isNew = state.withLock { state in
+            state.pending.add(error, to: inode, .content)
+            if let last = state.noted[inode], now - last < Self.logPause { return false }
+            state.noted.set(inode, to: now)
+            return true
+        }
+        if isNew { log(inode, description) }
+    }
+
+    private func log(_ inode: InodeID, _ description: String) {
+        clientLog.error("\(names.path(of: inode)): inode \(inode): \(description)")
+    }
+
+    /// Makes the next sync of the mount repeat an error that a descriptor has reported.
+    package func failNextSync(_ error: FileError) {
+        state.withLock { state in
+            if !state.failsSync { (state.failsSync, state.error) = (true, error) }
+            recordSummary(&state)
+        }
+    }
+
+    /// Records a loss that no open descriptor may report.
+    package func record(
+        _ inode: InodeID, _ error: FileError, _ description: String,
+        scope: PendingErrors.Scope = .content, pausesRemovals: Bool = true
+    ) {
+        log(inode, description)
+        let (path, parent) = (names.path(of: inode), names.parent(of: inode))
+        state.withLock { state in
+            defer { recordSummary(&state) }
+            state.error = error == .noSpace ? error : .io
+            (state.failsSync, state.failsNameSync) = (true, true)
+            if pausesRemovals { state.removalsResume = BootClock.now() + Self.removalPause }
+            state.pending.add(error, to: inode, scope)
+            if let parent { state.pending.add(state.error, to: parent, .anyChange) }
+            guard state.counted[inode] == nil else { return }
+            state.counted.set(inode, to: true)
+            state.count += 1
+            if state.firstPaths.count < ClientReport.pathCount,
+                path.utf8.count <= ClientReport.pathLength
+            {
+                state.firstPaths.append(path)
+                _ = recovery?.add(.lostPath(inode, path))
+            }
+        }
+    }
+
+    /// Changes of names in these directories are lost. `record` gets the named inodes.
+    func recordNames(in directories: [InodeID]) {
+        state.withLock {
+            for directory in directories { $0.pending.add(.io, to: directory, .anyChange) }
+        }
+    }
+
+    /// A crash may have interrupted the refusal of destructive calls.
+    package func restartRemovalPause() {
+        state.withLock {
+            if $0.failsSync { $0.removalsResume = BootClock.now() + Self.removalPause }
+        }
+    }
+
+    /// The file was removed, so no sync covers its lost changes any more.
+    package func dismiss(_ inode: InodeID) { state.withLock { _ = $0.pending.remove(inode) } }
+
+    /// Runs a truncation to size 0. If that succeeds, no sync covers the content lost before it.
+    package func emptying(_ inode: InodeID, _ truncate: () throws(FileError) -> Attributes)
+        throws(FileError) -> Attributes
+    {
+        let count = state.withLock { $0.pending.lossCount }
+        let attributes = try truncate()
+        state.withLock { $0.pending.removeContent(of: inode, through: count) }
+        return attributes
+    }
+
+    private func recordSummary(_ state: inout State) {
+        let record = RecoveryRecord.losses(
+            count: UInt64(state.count), state.error, failsSync: state.failsSync,
+            failsNameSync: state.failsNameSync)
+        recovery?.set(&state.summaryRecord, to: record)
+    }
+
+    /// Continues with a record of an earlier process.
+    package func inherit(_ record: RecoveryRecord, _ entry: RecoveryLog.Entry) {
+        state.withLock { state in
+            switch record {
+            case .losses(let count, let error, let failsSync, let failsNameSync):
+                (state.count, state.error) = (max(state.count, Int(clamping: count)), error)
+                if failsSync { state.failsSync = true }
+                if failsNameSync { state.failsNameSync = true }
+                recordSummary(&state)
+                recovery?.remove(entry)
+            case .lostPath(let inode, let path):
+                state.counted.set(inode, to: true)
+                state.firstPaths.append(path)
+            case .lostIn(let inode): state.pending.inherit(inode, entry)
+            default: break
+            }
+        }
+    }
+
+    // MARK: Reports
+
+    /// The number of affected files since the client started, and the first of their paths.
+    package var summary: (count: Int, paths: [String]) {
+        state.withLock { ($0.count, $0.firstPaths) }
+    }
+
+    /// Whether a file has a loss that neither its own sync nor one of the mount has reported.
+    package func isUnreported(_ inode: InodeID) -> Bool {
+        state.withLock { $0.failsSync && $0.pending.contains(inode) }
+    }
+    /// The error for a sync of one file or directory.
+    package func takeError(of inode: InodeID, for report: SyncReport?) -> FileError? {
+        state.withLock { $0.pending.take(of: inode, for: report) }
+    }
+    /// The error for a sync of all names.
+    package func takeNameError() -> FileError? {
+        state.withLock { exchange(&$0.failsNameSync, with: false) ? $0.error : nil }
+    }
+    /// The error for a sync of the whole client.
+    package func takeSyncError(for report: SyncReport?) -> FileError? {
+        state.withLock { state in
+            (state.failsNameSync, state.removalsResume) = (false, .zero)
+            state.pending.endOverflow(for: report)
+            guard exchange(&state.failsSync, with: false) else { return nil }
+            let record = exchange(&state.summaryRecord, with: .none)
+            recordSummary(&state)
+            recovery?.remove(record, after: report)
+            return state.error
+        }
+    }
+
+    /// Refuses a destructive call that has begun before a loss or shortly after it, unless a sync
+    /// of the mount has reported the loss. The lost files may be that content's new copy (K19).
+    func checkRemoval(begun: Instant) throws(FileError) {
+        if state.withLock({ begun < $0.removalsResume }) { throw .io }
+    }
+}

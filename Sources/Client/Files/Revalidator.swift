@@ -1,0 +1,117 @@
+// Confirms with the leader that the cached blocks and the kernel's pages of open files are current:
+// at an open, after a lock, and periodically (K2, K11).
+
+import Base
+package import ClientData
+import ClientMetadata
+import ClientPure
+package import ClientSessions
+import Logging
+import Platform
+
+package final class Revalidator: Sendable {
+    /// The kernel's pages are dropped if the leader has not confirmed them for this long.
+    private static let pageAge = Interval.milliseconds(900)
+
+    private let metadata: MetadataClient
+    private let data: DataPath
+    private let abandoned: AbandonedFileCheck
+
+    init(metadata: MetadataClient, data: DataPath, prefetcher: FilePrefetcher) {
+        (self.metadata, self.data) = (metadata, data)
+        abandoned = AbandonedFileCheck(
+            masters: metadata.masters, data: data, prefetcher: prefetcher)
+    }
+
+    /// Asks the leader about the writes that the attributes of a newly opened file cannot show.
+    /// Without an answer, the open drops the pages.
+    package func confirm(_ file: OpenFile, _ limit: Deadline) {
+        let node = file.node
+        if file.isLocal, metadata.grants.holds(.delegationSinceCreation, on: file.inode) {
+            return node.state.withLock { $0.pages.retention.markExclusive() }
+        }
+        let size = node.state.withLock { $0.size }
+        guard file.options.read, size > 0, !file.inode.isHistorical else { return }
+        // Delegated directories remain usable while the masters elect a leader.
+        let deadline =
+            file.isLocal ? limit.within(MasterSession.briefTimeout) : limit
+        guard abandoned.run(deadline) else {
+            return node.state.withLock { $0.pages.retention.markOutdated() }
+        }
+        // For a small file that is about to change again, the query costs more than it saves.
+        guard !file.isLocal, !file.options.write || size > Limits.block else { return }
+        do throws(FileError) {
+            try findHiddenWrites(to: node, deadline)
+        } catch {
+            clientLog.debug("cannot confirm the cached pages of a file: \(error)")
+            node.state.withLock { $0.pages.retention.markOutdated() }
+        }
+    }
+
+    /// Asks whether a change of this client has hidden another client's write (K2).
+    private func findHiddenWrites(to node: OpenInode, _ deadline: Deadline) throws(FileError) {
+        let mark = node.state.withLock { state -> FileEnd? in
+            guard case .unconfirmed(let since) = state.pageTrust else { return nil }
+            return FileEnd(
+                inode: node.inode, end: 1, truncation: state.map.truncation, modified: since)
+        }
+        guard let mark else { return }
+        let asked = BootClock.now()
+        let outcome = try metadata.ask(.look([mark]), deadline)[0]
+        node.state.update { state in
+            state.adopt(outcome, truncation: mark.truncation, asked: asked)
+            guard case .done = outcome else { return state.pages.retention.markOutdated() }
+            state.pages.retention.confirm()
+        }
+    }
+
+    /// Whether the pages show all writes of the earlier holders of a lock that was just granted.
+    package func keepsPages(afterLocking file: OpenFile) -> Bool {
+        func isCurrent() -> Bool {
+            file.node.state.withLock {
+                // A small file is cheaper to read again than to confirm.
+                $0.size > Limits.block && $0.pages.isCached && $0.pages.isSettled
+                    && $0.pageTrust == .current
+            }
+        }
+        // The previous holder may have been evicted a moment ago.
+        return isCurrent() && abandoned.run(maxAge: .zero, Deadline(Limits.requestTimeout))
+            && isCurrent()
+    }
+
+    // MARK: Periodic checks
+
+    /// Drops the kernel's pages while the leader does not confirm them. Never blocks.
+    func expirePages() {
+        let oldest = BootClock.now() + Self.pageAge * -1
+        guard data.invalidations.isFollowed, data.invalidations.checkedAt < oldest else { return }
+        for node in data.table.nodes
+        where !node.inode.isHistorical && !metadata.grants.holds(.renewedDelegation, on: node.inode)
+        {
+            node.state.withLock {
+                if $0.pages.isCached, $0.validity.validatedAt < oldest { $0.pages.invalidate() }
+            }
+        }
+        dropStalePages(of: data.table.nodes)
+    }
+
+    /// Checks the files in the kernel's cache for changes by other clients.
+    func revalidate() {
+        guard data.invalidations.isFollowed else { return }
+        let nodes = data.table.nodes
+        data.files.revalidateCached(nodes)
+        dropStalePages(of: nodes)
+        // The first check precedes most reads, because it may discard everything.
+        let isNeeded = nodes.contains { node in
+            !node.inode.isHistorical
+                && node.state.withLock { $0.pages.isCached && $0.handles.isShared }
+        }
+        if isNeeded || !abandoned.hasRun { abandoned.run(Deadline(MasterSession.briefTimeout)) }
+    }
+
+    private func dropStalePages(of nodes: [OpenInode]) {
+        for node in nodes where node.state.withLock({ $0.pages.hasStalePages }) {
+            data.invalidations.request(node)
+        }
+    }
+}

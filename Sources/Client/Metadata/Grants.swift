@@ -1,0 +1,164 @@
+// The rights that the masters have granted to this client. `Recalls` returns them.
+//
+//   kind        right                                     table
+//   exclusive   delegation of a directory (K1)            DelegationCache
+//               open end of a file in it (K5)             DelegationCache
+//               delegation of a file (K22)                FileDelegations
+//               lock or right to append (K8, K7)          HeldLocks
+//   shared      lease of a directory (K17, K11)           LeaseCache
+//   budget      write lease of a volume (V1, V8)          WriteLeases
+//
+// Every right ends with its session.
+
+package import Base
+import ClientPure
+package import ClientSessions
+import Synchronization
+
+/// An exclusive right over one inode.
+package enum Right {
+    /// The inode is in a directory that is delegated to this client.
+    case delegation
+    /// The same, and the session is renewed, so no other client can have changed the inode.
+    case renewedDelegation
+    /// The inode has been delegated to this client since its creation.
+    case delegationSinceCreation
+    /// The inode is in a directory that is delegated, or that is still being returned.
+    case remainingDelegation
+    /// The delegation keeps the file although it has neither a name nor a handle.
+    case unusedOrphan
+    /// The masters recover the mtime of this delegated file, and with `isLonger` also its size.
+    case openEnd(isLonger: Bool)
+    /// The file is delegated by itself. The delegation may be about to end.
+    case fileDelegation
+    /// The same as `openEnd`, through the delegation of the file.
+    case fileEnd(isLonger: Bool, in: ClientSession)
+    /// A lock or the right to append, even if that session has ended.
+    case lock(in: ClientSession)
+}
+
+package final class Grants: Sendable {
+    let delegations: DelegationCache
+    let fileDelegations = FileDelegations()
+    let locks: HeldLocks
+    let leases: LeaseCache
+    let writeLeases: WriteLeases
+    let policy = Mutex(GrantPolicy())
+
+    init(masters: MasterSession, names: NameHints, hasJournal: Bool) {
+        writeLeases = WriteLeases(masters: masters)
+        delegations = DelegationCache(
+            masters: masters, names: names, writeLeases: writeLeases, isEnabled: hasJournal)
+        locks = HeldLocks(recovery: masters.recovery)
+        leases = LeaseCache(masters: masters)
+    }
+
+    package func holds(_ right: Right, on inode: InodeID) -> Bool {
+        func inspect(_ body: (borrowing DelegatedTree) -> Bool) -> Bool {
+            delegations.inspect(body) ?? false
+        }
+        return switch right {
+        case .delegation: delegations.serves(inode)
+        case .renewedDelegation: delegations.isLeased(inode)
+        case .delegationSinceCreation: inspect { $0.isAlone(inode) }
+        case .remainingDelegation: delegations.knows(inode)
+        case .unusedOrphan: inspect { $0.isUnusedOrphan(inode) }
+        case .openEnd(let isLonger):
+            inspect { $0.serves(inode) && $0.isEndOpen(of: inode, isLonger: isLonger) }
+        case .fileDelegation: fileDelegations.contains(inode)
+        case .fileEnd(let isLonger, let session):
+            fileDelegations.covers(inode, isLonger: isLonger, in: session)
+        case .lock(let session): locks.isLocked(inode, in: session)
+        }
+    }
+
+    // MARK: Delegated directories
+
+    /// The directory whose delegation covers an inode.
+    package func delegatedDirectory(of inode: InodeID) -> InodeID? { delegations.home(of: inode) }
+
+    /// Keeps the delegation of an inode until `unpin`. Returns its directory, or nil if the inode
+    /// is not delegated.
+    package func pin(_ inode: InodeID) -> InodeID? { delegations.enter(inode) }
+    /// The same for a reply to the kernel. Also returns how long the kernel may cache the reply.
+    package func pinForKernel(_ inode: InodeID) -> (directory: InodeID, ttl: Interval)? {
+        delegations.enterWithTTL(inode)
+    }
+    /// The kernel caches the directory for `ttl` from now on.
+    package func unpin(_ directory: InodeID, ttl: Interval = .zero) {
+        delegations.leave(directory, ttl: ttl)
+    }
+    /// The kernel may cache directories of an earlier process until `end`.
+    package func inheritKernelLeases(until end: Instant) { _ = leases.noteKernelLeases(until: end) }
+
+    /// Adds a change of a delegated file to the journal. Returns nil if the masters must make it.
+    /// Errors: those of the change, interrupted, timedOut.
+    package func changeLocally(_ change: Change, _ deadline: Deadline) throws(FileError) -> Outcome?
+    {
+        try delegations.make(change, deadline, returnsDelegation: false)
+    }
+    /// The same for a size and an mtime. `isSynced` means that the masters could recover them.
+    package func commitLocally(
+        _ end: FileEnd, _ numbers: [SetNumber], isSynced: Bool, _ deadline: Deadline
+    )
+        throws(FileError) -> FileEndOutcome?
+    {
+        let change = Change.extend([end], numbers: numbers)
+        let outcome = try delegations.make(change, deadline, isRecoverable: isSynced)
+        return if case .extended(let outcomes)? = outcome { outcomes.first } else { nil }
+    }
+
+    /// Announces that a delegated file may be newer, or also longer, than the masters know. Returns
+    /// the journal position that includes the announcement, or nil if the file gets no open end.
+    package func openEnd(of inode: InodeID, isLonger: Bool, _ deadline: Deadline) throws(FileError)
+        -> UInt64?
+    {
+        guard delegations.serves(inode) else { return nil }
+        if holds(.openEnd(isLonger: isLonger), on: inode) { return delegations.hurry() }
+        do throws(FileError) {
+            let change = Change.lock(.end(of: inode, isLonger: isLonger), waits: false)
+            guard case .opened? = try changeLocally(change, deadline) else { return nil }
+            return delegations.hurry()
+        } catch {
+            guard error == .noLocks else { throw error }
+            return nil
+        }
+    }
+
+    /// Runs a request that changes a file's content at the masters, and applies its result to the
+    /// delegation. Local changes of the file wait meanwhile.
+    @discardableResult package func changeAtMasters(
+        _ inode: InodeID, _ deadline: Deadline,
+        _ request: () throws(FileError) -> (Attributes, Layout)?
+    ) throws(FileError) -> (Attributes, Layout)? {
+        try delegations.suspending(inode, deadline, request)
+    }
+    /// Records the first chunk that the masters have allocated for a delegated file.
+    package func learnFirstChunk(_ layout: Layout) { delegations.learn(layout) }
+
+    // MARK: Write leases
+
+    /// The epoch of a `VolumeLabel`. It must be read before the request that returns the label.
+    package var epoch: Int { writeLeases.epoch }
+
+    /// Begins a call that may extend a file by `bytes`. `leave` must follow. Returns nil if the
+    /// label is outdated. Errors: quota, readOnly (a mirror), notFound (the volume is removed),
+    /// interrupted, timedOut.
+    package func enter(_ label: VolumeLabel, bytes: UInt64, _ deadline: Deadline) throws(FileError)
+        -> WritePass?
+    {
+        try delegations.enterVolume(label, need: VolumeUsage(bytes: bytes), deadline)
+    }
+    /// Ends a call, and returns the `unused` bytes to the allowance.
+    package func leave(_ pass: WritePass, unused: UInt64 = 0) {
+        writeLeases.leave(pass, unused: unused)
+    }
+
+    /// Ensures the lease for writes that were accepted earlier, possibly in another session.
+    /// Returns its barrier. Errors as `enter`, except quota.
+    package func hold(_ volume: VolumeID, _ deadline: Deadline) throws(FileError) -> BarrierNumber {
+        try writeLeases.hold(volume, deadline)
+    }
+    /// Whether this client has a lease whose allowance of files is limited.
+    package func limitsFiles(in volume: VolumeID) -> Bool { writeLeases.limitsFiles(in: volume) }
+}

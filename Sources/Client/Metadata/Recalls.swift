@@ -1,0 +1,201 @@
+// Returns the rights in `Grants`. One thread polls the leader for recalls, and passes each to the
+// thread of its right. It releases append rights and retries failed unlocks itself.
+
+package import Base
+package import ClientSessions
+import Logging
+import Platform
+import Wire
+
+package final class Recalls: Sendable {
+    /// The deadline of one release. After it the thread continues with others, and retries later.
+    static let releaseTimeout = Interval.seconds(5)
+
+    let metadata: MetadataClient
+    let files: any OpenFiles
+    private let volumes: VolumeReleaser
+    private let ending = Cancellation()
+    private var grants: Grants { metadata.grants }
+    private var held: HeldLocks { grants.locks }
+    private var fileReleaser: FileReleaser { FileReleaser(metadata: metadata, files: files) }
+
+    package init(_ metadata: MetadataClient, _ files: any OpenFiles) {
+        (self.metadata, self.files) = (metadata, files)
+        volumes = VolumeReleaser(metadata: metadata, files: files)
+    }
+
+    // MARK: Threads
+
+    /// Starts the threads that return rights, and the one that sends the journal.
+    package func start(in threads: BackgroundThreads) {
+        threads.start("volume-release") { [self] in volumes.run() }
+        if metadata.hasJournal {
+            threads.start("journal") { [self] in grants.delegations.runJournal(reportingTo: files) }
+            threads.start("delegation") { [self] in
+                DirectoryReleaser(metadata: metadata, files: files).run(in: threads)
+            }
+            threads.start("file-release") { [self] in fileReleaser.run() }
+            if startPolling() { return }
+        }
+        // A new leader waits for this client's poll. Short commands end before it starts.
+        threads.start("recall-start") { [self] in
+            while threads.pause(.seconds(1)), !startPolling() {}
+        }
+    }
+
+    /// Returns false if the system refuses the thread.
+    @discardableResult func startPolling() -> Bool { held.startThread { [self] in run() } }
+
+    /// Commits the journal, and makes the threads end. Returns whether all changes are stored, in
+    /// which case it has returned the write leases. The other rights end with the session.
+    package func stop(areWritesSettled: Bool, _ deadline: Deadline) -> Bool {
+        ending.cancel()
+        held.close()
+        volumes.close()
+        grants.fileDelegations.close()
+        defer { grants.delegations.close() }
+        do throws(FileError) {
+            try metadata.commitJournal(.all, deadline)
+        } catch {
+            clientLog.warning("the masters did not confirm the journal: \(error)")
+            return false
+        }
+        if areWritesSettled, let session = metadata.masters.liveSession {
+            volumes.releaseAll(in: session)
+        }
+        return areWritesSettled
+    }
+
+    /// Reports the uncommitted journal entries as lost. The threads must have ended.
+    package func abandonJournal() { grants.delegations.resume(in: nil, files) }
+
+    // MARK: Releases without a recall
+
+    /// Ends the delegation of a file, if it has one (K22).
+    package func releaseFile(_ inode: InodeID, _ deadline: Deadline) throws(FileError) {
+        if grants.fileDelegations.contains(inode) { try fileReleaser.release([inode], deadline) }
+    }
+    /// A writer has closed a shared file. After a recent recall, another client will need it too.
+    package func didCloseWriter(of inode: InodeID) { grants.fileDelegations.didClose(inode) }
+
+    /// Releases locks on one file, after the writes under them.
+    func unlock(_ ranges: [FileLock], _ session: ClientSession, _ deadline: Deadline)
+        throws(FileError)
+    {
+        guard !session.isDead else { return }
+        // A delegated file is settled when its directory is returned.
+        if try grants.delegations.make(.unlock(ranges), deadline) != nil { return }
+        try files.settle(ranges[0].inode, deadline)
+        grants.fileDelegations.hurry()
+        try metadata.change(.unlock(ranges), in: session, deadline)
+    }
+
+    /// Leaves the release of a lock to the polling thread.
+    func unlockLater(_ hold: HeldLocks.Hold) {
+        held.queueUnlock(hold)
+        startPolling()
+    }
+
+    // MARK: Polling
+
+    private var nextDeadline: Deadline { Deadline(Self.releaseTimeout, ending) }
+    private var briefDeadline: Deadline { Deadline(MasterSession.briefTimeout, ending) }
+
+    /// Whether a write to the file has already taken longer than a release may. Such files share a
+    /// brief deadline, because no recall arrives while this thread waits (V32). Write-back
+    /// continues with them.
+    private func isStalled(_ inode: InodeID) -> Bool {
+        files.use(of: inode)?.oldestWrite.map { BootClock.now() - $0 >= Self.releaseTimeout }
+            ?? false
+    }
+
+    private func run() {
+        while !ending.isCancelled {
+            let session = held.waitForWork {
+                metadata.hasJournal ? grants.delegations.session : metadata.masters.liveSession
+            }
+            retryUnlocks()
+            guard let session else {
+                // The remaining unlocks have just failed.
+                held.pauseBeforeRetry()
+                continue
+            }
+            let asked = BootClock.now()
+            let poll = Query.recalls(metadata.backlog, leader: grants.leases.leader)
+            switch try? metadata.ask(poll, in: session, nextDeadline) {
+            case .rights(let inodes, let leases, let leader):
+                // A new leader delays changes until the next poll shows that the client follows it.
+                if leader == grants.leases.leader || registerWriters(session) {
+                    grants.leases.applyRecalls(leader, leases, asked: asked, session)
+                }
+                recallExclusive(inodes)
+            case .writes(let inodes): flush(inodes, session)
+            case .volumes(let recalls): volumes.add(recalls)
+            case .lostWriter: files.noteLostWriter()
+            case nil: held.pauseBeforeRetry()
+            }
+            let leaving = held.leavingRights(isOpen: files.isOpen)
+            let brief = briefDeadline
+            for inode in leaving { releaseAppendRight(inode, ifStalled: brief) }
+        }
+    }
+
+    /// A recall names only the inode. If no table has it, the reply with its grant was lost.
+    private func recallExclusive(_ inodes: [InodeID]) {
+        grants.delegations.recall(inodes)
+        grants.fileDelegations.recall(
+            inodes.filter(grants.fileDelegations.contains)
+                + grants.delegations.unknown(inodes.filter { !held.hasRight($0) }))
+        held.recall(inodes)
+    }
+
+    private func retryUnlocks() {
+        let brief = briefDeadline
+        held.retryUnlocks { hold in
+            let deadline = isStalled(hold.handle.inode) ? brief : nextDeadline
+            return (try? unlock([hold.whole], hold.session, deadline)) != nil
+        }
+    }
+
+    /// Registers the files that may have buffered writes with a new leader (K20). Returns false on
+    /// failure.
+    private func registerWriters(_ session: ClientSession) -> Bool {
+        let inodes = files.inodes.compactMap(files.use)
+            .filter { $0.isRegistered && ($0.hasWriter || $0.isBusy) }.map(\.inode)
+        do throws(FileError) {
+            for start in stride(from: 0, to: inodes.count, by: Limits.openFiles) {
+                let page = Array(inodes[start...].prefix(Limits.openFiles))
+                try metadata.ask(
+                    .notice(.writing(page)), in: session, Deadline(Limits.requestTimeout))
+            }
+            return true
+        } catch {
+            return error == .notSupported
+        }
+    }
+
+    /// Flushes files that another client is about to truncate or write (K20). The leader repeats
+    /// its request for each file that is not confirmed.
+    private func flush(_ inodes: [InodeID], _ session: ClientSession) {
+        let deadline = nextDeadline
+        files.writeMappedPages(of: inodes)
+        let brief = briefDeadline
+        let flushed = inodes.filter {
+            (try? files.settle($0, isStalled($0) ? brief : deadline)) != nil
+        }
+        try? metadata.ask(.notice(.flushed(flushed)), in: session, Deadline(Limits.requestTimeout))
+    }
+
+    /// Releases an append right once no local append uses it.
+    private func releaseAppendRight(_ inode: InodeID, ifStalled brief: Deadline) {
+        guard let session = held.beginRelease(ofRight: inode) else { return }
+        let range = FileLock(inode: inode, flavour: .append, owner: 0)
+        do throws(FileError) {
+            try unlock([range], session, isStalled(inode) ? brief : nextDeadline)
+            held.didRelease(ofRight: inode, session)
+        } catch {
+            // The writes are not settled yet, or no master replies. The next round retries.
+            held.appendUncertain(inode, session)
+        }
+    }
+}

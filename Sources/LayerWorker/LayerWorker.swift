@@ -1,0 +1,122 @@
+// The layer worker: a client in each chunk server process that takes jobs from the leader. It
+// merges layers that only one chain needs, flattens deep chains, and moves data to a new goal.
+//
+// Invariants:
+//  1. It has a session only while it has jobs, and for a short time afterwards.
+//  2. After each job it rests for as long as the job took.
+
+import Base
+package import Client
+import ClientMetadata
+import ClientSessions
+import Logging
+import Platform
+import Wire
+
+package final class LayerWorker: Sendable {
+    /// Without jobs, the pause between two queries doubles from the first value to the second.
+    private static let idlePause = (first: Interval.milliseconds(250), last: Interval.seconds(4))
+    /// The pause between two queries while the leader has more jobs.
+    private static let busyPause = Interval.milliseconds(20)
+    private static let failurePause = Interval.seconds(1)
+    /// The shortest time between two warnings in the log.
+    private static let warningPause = Interval.seconds(60)
+    /// The session is kept this long after the last job.
+    private static let lingering = Interval.seconds(2)
+
+    private let files: FileSystem
+    private let merger: LayerMerger
+    private let cancellation = Cancellation()
+    private let isStopped = Monitor(false)
+    private let nextWarning = Monitor(Instant.zero)
+
+    /// `files` is a client with the cell key that nothing else uses. Its owner connects it before
+    /// `run`, and closes it afterwards.
+    package init(_ files: FileSystem) {
+        self.files = files
+        merger = LayerMerger(metadata: files.metadata, data: files.data, cancellation: cancellation)
+    }
+
+    /// Makes `run` return soon. An interrupted job needs no cleanup.
+    package func stop() {
+        cancellation.cancel()
+        isStopped.update { $0 = true }
+    }
+
+    /// Works until `stop`.
+    package func run() {
+        var declined: [LayerJob] = []
+        var (pause, idlePause) = (Interval.zero, Self.idlePause.first)
+        var lastJob = BootClock.now()
+        while rest(pause) {
+            let (jobs, isSweeping) = fetchJobs(declined: exchange(&declined, with: []))
+            var hasFailed = false
+            for job in jobs where !cancellation.isCancelled {
+                let result = perform(job)
+                if result == .declined { declined.append(job) }
+                if result == nil { hasFailed = true }
+                lastJob = BootClock.now()
+            }
+            if BootClock.now() - lastJob >= Self.lingering { closeSession() }
+            if !jobs.isEmpty { idlePause = Self.idlePause.first }
+            pause = isSweeping || !jobs.isEmpty ? Self.busyPause : idlePause.jittered
+            if hasFailed { pause = Self.failurePause }
+            if jobs.isEmpty, !isSweeping { idlePause = min(idlePause * 2, Self.idlePause.last) }
+        }
+    }
+
+    /// Returns false if the worker is stopped.
+    private func rest(_ interval: Interval) -> Bool {
+        isStopped.wait(atMost: interval, polling: false) { $0 ? () : nil } == nil
+    }
+
+    private func fetchJobs(declined: [LayerJob]) -> (jobs: [LayerJob], isSweeping: Bool) {
+        do throws(FileError) {
+            let reply = try files.metadata.ask(
+                .volume(.jobs(declined: declined)), Deadline(Limits.commandDeadline, cancellation))
+            guard case .jobs(let jobs, let isSweeping) = reply else { throw .io }
+            return (jobs, isSweeping)
+        } catch {
+            // The chunk server reports a missing leader itself.
+            clientLog.debug("the layer worker cannot get jobs: \(error)")
+            return ([], false)
+        }
+    }
+
+    /// Returns nil after a failure. The leader offers the job again later.
+    private func perform(_ job: LayerJob) -> LayerMerger.Result? {
+        let start = BootClock.now()
+        var result: LayerMerger.Result?
+        do throws(FileError) {
+            result = try merger.perform(job)
+        } catch {
+            warn(about: job, error)
+        }
+        _ = rest(BootClock.now() - start)
+        return result
+    }
+
+    private func warn(about job: LayerJob, _ error: FileError) {
+        let now = BootClock.now()
+        guard error != .interrupted, now >= nextWarning.withLock({ $0 }) else { return }
+        nextWarning.withLock { $0 = now + Self.warningPause }
+        let task =
+            switch job {
+            case .merge(let layers, _): "merge the layers in sets \(layers.prefix(4).map(\.set))"
+            case .flatten(let inode, let index): "flatten chunk \(index) of inode \(inode)"
+            }
+        let remedy = error == .noSpace ? "free or add space" : "see martlet health"
+        clientLog.warning("the layer worker cannot \(task), and will retry: \(error); \(remedy)")
+    }
+
+    private func closeSession() {
+        guard let session = files.masters.liveSession else { return }
+        do throws(FileError) {
+            let deadline = Deadline(Limits.requestTimeout, cancellation)
+            try files.metadata.change(.closeSession, in: session, deadline)
+        } catch {
+            clientLog.debug("the layer worker's session will expire: \(error)")
+        }
+        session.die()
+    }
+}
