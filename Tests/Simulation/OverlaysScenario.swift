@@ -5,6 +5,7 @@
 //  round-trips  each operation sends the requests and moves the bytes of its design
 //  content      the file has its inherited bytes and all synced writes (V4, V5)
 //  frozen       the snapshots never change
+//  holes        a punched block is a hole, and takes no space
 //  permit       a primary reads no layer for a guest without a permit (S13)
 //  no-space     a sync reports a fill that does not fit (C20)
 
@@ -339,6 +340,18 @@ final class OverlaysScenario: StoryScenario, Scenario, @unchecked Sendable {
         expected += [UInt8](repeating: 0, count: 2 * Self.block - expected.count)
         perform(writer) { [self] in try $0.resize(inode, to: expected.count) }
         use(observer) { [self] in try write(at: Self.block + 30_000, $0, by: observer) }
+        use(observer) { [self] in try punchFirstBlock(of: $0) }
+    }
+
+    private func punchFirstBlock(of file: OpenFile) throws {
+        let files = observer.files
+        expected.replaceSubrange(0..<Self.block, with: repeatElement(0, count: Self.block))
+        try files.editor.allocate(file, 0..<UInt64(Self.block), isZeroed: true, keepsSize: true)
+        try files.flush(file)
+        let data = try files.seek(file, from: 0, toHole: false)
+        expect(data == Self.block, "holes", "the data begins at \(data)")
+        let stored = files.storedBytes(of: files.attributes(of: file))
+        expect(stored < Self.block / 2, "holes", "\(stored) bytes are stored")
     }
 
     private func withholdPermit() {

@@ -127,6 +127,9 @@ def page() -> Iterator[Job]:
 
 
 def package() -> Iterator[Job]:
+    tool = "tools/check-padding"
+    program = f"{PROGRAMS}/martlet"
+    yield script("padding", Load.CPU_BOUND, tool, program, reads=[tool], builds=[MARTLET])
     making = shell("rm -rf .build/package; tools/package .build/package")
     yield script(
         "hosts",

@@ -11,7 +11,7 @@ package struct ServiceSocket: Sendable {
     private let path: String
     private let inode: ino_t
 
-    package init(at path: String, mode: mode_t) throws {
+    package init(at path: String, mode: UInt32) throws {
         // The kubelet ignores names that start with a dot.
         let temporary =
             "\(path.directoryPart)/.\(String(UInt32.random(in: 0...UInt32.max), radix: 16))"
