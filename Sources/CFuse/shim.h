@@ -71,6 +71,7 @@ static inline int martlet_set_process_name(const char *name) {
     return prctl(PR_SET_NAME, name, 0, 0, 0);
 }
 
+#include <stdio.h>
 #include <sys/syscall.h>
 #include <unistd.h>
 
@@ -83,6 +84,47 @@ static inline int martlet_memory_file(const char *name) {
 
 // The id of the calling thread; gettid(2), which the C library hides.
 static inline int martlet_thread_id(void) { return (int)syscall(SYS_gettid); }
+
+// open_by_handle_at(2) with O_PATH, for a node of the FUSE mount that contains `directory`. A
+// handle has the node number in its first two words; the directory's own handle supplies the rest.
+static inline int martlet_open_node(int directory, unsigned long long node) {
+    struct { unsigned length; int type; unsigned words[3]; } handle = {sizeof handle.words};
+    int mount, emptyPath = 0x1000, pathOnly = 010000000;
+    if (syscall(SYS_name_to_handle_at, directory, "", &handle, &mount, emptyPath) != 0) return -1;
+    handle.words[0] = node >> 32;
+    handle.words[1] = (unsigned)node;
+    return (int)syscall(SYS_open_by_handle_at, directory, &handle, pathOnly | O_CLOEXEC);
+}
+
+// The size of the file with this inode number, or -1. With `asks`, the kernel requests it from the
+// file system; otherwise it returns its cached size. The indexes are those of struct statx.
+static inline long long martlet_size(int file, unsigned long long inode, _Bool asks) {
+    unsigned long long status[32];
+    int emptyPath = 0x1000, forceSync = 0x2000, noSync = 0x4000, inodeAndSize = 0x300;
+    long result = syscall(
+        SYS_statx, file, "", emptyPath | (asks ? forceSync : noSync), inodeAndSize, status);
+    return result == 0 && status[4] == inode ? (long long)status[5] : -1;
+}
+
+// A detached FUSE mount whose root is a regular file, by fsopen(2) and fsmount(2).
+static inline int martlet_file_mount(int device) {
+    int closeOnExec = 1, setString = 1, create = 6, mount = -1;
+    int context = (int)syscall(SYS_fsopen, "fuse", closeOnExec);
+    if (context < 0) return -1;
+    const char *names[] = {"fd", "rootmode", "user_id", "group_id"};
+    unsigned values[] = {device, 100400, geteuid(), getegid()};
+    long result = 0;
+    for (int index = 0; index < 4 && result == 0; index++) {
+        char text[16];
+        snprintf(text, sizeof text, "%u", values[index]);
+        result = syscall(SYS_fsconfig, context, setString, names[index], text, 0);
+    }
+    if (result == 0 && syscall(SYS_fsconfig, context, create, NULL, NULL, 0) == 0) {
+        mount = (int)syscall(SYS_fsmount, context, closeOnExec, 0);
+    }
+    close(context);
+    return mount;
+}
 
 // Requests a signal for the moment at which the parent thread exits.
 static inline int martlet_signal_on_parent_exit(int number) {

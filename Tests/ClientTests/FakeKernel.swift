@@ -28,5 +28,6 @@ final class FakeKernel: KernelNotifier {
     }
     func fill(_ inode: InodeID, at offset: UInt64, _ bytes: UnsafeRawBufferPointer) {}
     func isWaitingForPage(of inode: InodeID) -> Bool { false }
+    func shrink(_ inode: InodeID, to size: UInt64) -> Bool { false }
     func extend(_ inode: InodeID, to size: UInt64) { notices.withLock { $0.append(.size(size)) } }
 }

@@ -91,9 +91,6 @@ def exercise(run, steps, path):
             model.clear()
         os.posix_fadvise(file, 0, 0, os.POSIX_FADV_DONTNEED)
         found = os.pread(file, 1 << 20, 0)
-        # After a crash, the kernel's size of this file is in doubt, so a read can stop early (K24).
-        if run.crashes and len(found) < len(model):
-            found += os.pread(file, 1 << 20, len(found))
         if found != model:
             wrong = [
                 at for at, pair in enumerate(zip(found, model, strict=False)) if len(set(pair)) > 1

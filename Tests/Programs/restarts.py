@@ -234,6 +234,22 @@ def calls():
         assert martlet("umount", mount.path, status=1).count("/log") == 1
 
 
+def shortened():
+    """A read during a takeover ends at the synced size: not before it, and without zeros."""
+    synced = b"s" * 100_000
+    with Mount("shortened", "keeper") as mount:
+        file = write(mount / "shortened", synced)
+        with stopped("chunkserver"):
+            # Both writes cover a part of one page, so the kernel will read that page alone.
+            os.write(file, b"l" * 200_000)
+            reader = Call(os.pread, file, 1 << 20, 0).wait_until_blocked()
+            mount.kill(waits=False)
+        content = reader.result()
+        assert content.rstrip(b"l") == synced, (len(content), content.count(0))
+        assert error_of(os.fsync, file) == "EIO"
+        os.close(file)
+
+
 def bystanders():
     """A loss costs no other program its mapped writes, and fails none of its later calls."""
     with Mount("bystanders", "keeper") as mount:

@@ -46,6 +46,7 @@ final class SimKernel: KernelNotifier, @unchecked Sendable {
     func isWaitingForPage(of inode: InodeID) -> Bool { reading.contains(inode) }
     // The model caches no attributes.
     func dropAttributes(of inode: InodeID) {}
+    func shrink(_ inode: InodeID, to size: UInt64) -> Bool { false }
     func extend(_ inode: InodeID, to size: UInt64) {}
 
     // MARK: System calls

@@ -13,6 +13,8 @@ package protocol KernelNotifier: Sendable {
     func isWaitingForPage(of inode: InodeID) -> Bool
     /// Raises the kernel's size of the file, if that is smaller.
     func extend(_ inode: InodeID, to size: UInt64)
+    /// Has the kernel request the file's attributes. Returns whether its size has become `size`.
+    func shrink(_ inode: InodeID, to size: UInt64) -> Bool
     /// Drops `count` bytes from an offset on, or all if `count` is 0. The kernel first writes the
     /// dirty pages among them.
     func drop(_ inode: InodeID, from offset: UInt64, count: UInt64)

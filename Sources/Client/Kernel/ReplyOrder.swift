@@ -222,8 +222,12 @@ package final class ReplyOrder: Sendable {
             if isStale { queue.request(node) }
             return true
         }
+        // The kernel repeats a failed read-ahead, but not the read of a single page. Before that
+        // fails, another request gives the kernel the size.
+        var mayRequestSize = read.count <= Limits.page
         let stalled = BootClock.now() + Limits.lockPark
         while true {
+            var smallerSize: UInt64?
             // The lock keeps the next invalidation from starting before the reply.
             let isSent = node.state.withLock { state -> Bool? in
                 switch state.pages.order.admit(read, count: count, size: state.size) {
@@ -236,13 +240,23 @@ package final class ReplyOrder: Sendable {
                 guard kernel.isWaitingForPage(of: node.inode) || BootClock.now() > stalled else {
                     return nil
                 }
+                if exchange(&mayRequestSize, with: false) {
+                    state.pages.order.beginShrink()
+                    smallerSize = state.size
+                    return nil
+                }
                 if !state.pages.order.hasRefusals { kernel.dropAttributes(of: node.inode) }
                 state.pages.order.refuse(read)
                 return false
             }
             if let isSent { return isSent }
-            queue.request(node)
-            BootClock.sleep(Self.poll)
+            if let smallerSize {
+                let taken = kernel.shrink(node.inode, to: smallerSize) ? smallerSize : nil
+                node.state.withLock { $0.pages.order.endShrink(to: taken, size: $0.size) }
+            } else {
+                queue.request(node)
+                BootClock.sleep(Self.poll)
+            }
         }
     }
 }

@@ -136,12 +136,21 @@ package final class FuseSession: Sendable {
         operations = FuseOperations(fileSystem: fileSystem, root: memory.root, options: options)
         if let inherited = settings.links.inherited {
             connection = try FuseConnection(inheriting: inherited.fuse, operations, memory)
-            operations.pages.begin(connection)
+            operations.pages.begin(
+                connection, SizeRefresh(point: settings.point, device: memory.device))
             repeated = try operations.takeOver(memory, device: connection.device, log: log)
         } else {
+            if SizeExtension.probe() == false {
+                log.warning(
+                    """
+                    this kernel does not let the mount extend a cached file; programs must call \
+                    `fstat` before they map or splice a file that another client has extended
+                    """)
+            }
             connection = try FuseConnection(mounting: settings, operations, memory)
-            operations.pages.begin(connection)
             memory.device = settings.point.entry?.device
+            operations.pages.begin(
+                connection, SizeRefresh(point: settings.point, device: memory.device))
             repeated = []
         }
         readers = ReaderPool(connection, memory, meter) { [events] in

@@ -14,6 +14,7 @@ import Synchronization
 final class KernelPages: KernelNotifier {
     private struct State {
         var connection: FuseConnection?
+        var sizes: SizeRefresh?
         /// The notifications in progress that can wait for a request.
         var blocking = 0
         var isPaused = false
@@ -22,7 +23,9 @@ final class KernelPages: KernelNotifier {
     /// The threads that are in `dropPages`.
     private let dropping = Mutex<[InodeID: pid_t]>([:])
 
-    func begin(_ connection: FuseConnection) { state.withLock { $0.connection = connection } }
+    func begin(_ connection: FuseConnection, _ sizes: SizeRefresh) {
+        state.withLock { ($0.connection, $0.sizes) = (connection, sizes) }
+    }
 
     /// Delays new notifications that can block, and waits for the running ones. Returns false at
     /// `end`. `resume` must follow in both cases.
@@ -71,23 +74,13 @@ final class KernelPages: KernelNotifier {
     func isWaitingForPage(of inode: InodeID) -> Bool {
         dropping.withLock { $0[inode] }.flatMap(ThreadState.init)?.isBlocked ?? false
     }
-    /// `fuse_notify_store` extends the file before it copies the data, but ignores an empty range.
-    /// This stores the last byte from a null pointer, so that the copy fails and changes no page.
+    func shrink(_ inode: InodeID, to size: UInt64) -> Bool {
+        state.withLock { $0.sizes }?.refresh(inode, to: size) { [self] work in
+            mayBlock { _ in work() }
+        } ?? false
+    }
     func extend(_ inode: InodeID, to size: UInt64) {
-        guard size > 0 else { return }
-        let (length, notifyStore): (UInt32, UInt32) = (41, 4)
-        // A fuse_out_header and a fuse_notify_store_out. libfuse would log the expected EFAULT.
-        var head = ByteWriter()
-        for word in [length, notifyStore] { head.write(word) }
-        for word in [0, inode.rawValue, size - 1, 1] { head.write(word) }
-        var bytes = head.bytes
-        bytes.withUnsafeMutableBytes { head in
-            let parts = [
-                iovec(iov_base: head.baseAddress, iov_len: head.count),
-                iovec(iov_base: nil, iov_len: 1),
-            ]
-            mayBlock { _ = writev($0.device, parts, 2) }
-        }
+        if size > 0 { mayBlock { SizeExtension.send(inode, size: size, to: $0.device) } }
     }
     /// Removes a cached name. This waits for the lock of the directory.
     func drop(_ name: [UInt8], in parent: fuse_ino_t) {

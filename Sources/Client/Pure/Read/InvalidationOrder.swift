@@ -35,6 +35,8 @@ package struct InvalidationOrder: Sendable {
     /// An empty read has given the kernel a size that is still too large. Like every new size, it
     /// makes the kernel ignore the ends of all reads that were in progress.
     private var isOvertaken = false
+    /// The number of attribute requests that the mount has caused and is waiting for.
+    private var shrinkRequests = 0
 
     package init(size: UInt64) { sizeBound = size }
 
@@ -89,7 +91,15 @@ package struct InvalidationOrder: Sendable {
     /// Whether the reply to an attribute request must precede the invalidation that would void it.
     package mutating func precedesInvalidation() -> Bool {
         if isCurrent { needsReply = false }
-        return needsReply && !isRunning
+        return needsReply && !isRunning || shrinkRequests > 0 && !hasGrown
+    }
+
+    /// Until `endShrink`, a read waits for an attribute request, and an invalidation for that read.
+    package mutating func beginShrink() { shrinkRequests += 1 }
+    /// `taken` is the size that the kernel now has, if it has taken one. `size` is the file's.
+    package mutating func endShrink(to taken: UInt64?, size: UInt64) {
+        shrinkRequests -= 1
+        if let taken { (sizeBound, isOvertaken) = (max(taken, size), false) }
     }
 
     /// Whether a read that returns `count` bytes can tell the kernel of a smaller size.
@@ -103,13 +113,12 @@ package struct InvalidationOrder: Sendable {
     /// invalidation waits for the pages of older reads, so a finished one has not overtaken it.
     package mutating func admit(_ read: Range<UInt64>, count: Int, size: UInt64) -> Verdict {
         let shrinks = shrinks(read, count: count)
-        if !refused.contains(where: { $0.contains(read.lowerBound) }) {
-            if shrinks, !isCurrent { return .wait }
-            // A read of several pages is read-ahead, whose failure no program sees.
-            if read.count > Limits.page, read.lowerBound > size || isOvertaken {
-                if isCurrent { refuse(read) }
-                return .refuse
-            }
+        let isRepeated = refused.contains { $0.contains(read.lowerBound) }
+        if shrinks, !isCurrent, !isRepeated { return .wait }
+        // A read of several pages is read-ahead, whose failure no program sees.
+        if read.count > Limits.page, read.lowerBound > size || isOvertaken, !isRepeated {
+            if isCurrent { refuse(read) }
+            return .refuse
         }
         guard shrinks else { return .send }
         sizeBound = max(size, read.lowerBound + UInt64(count))
