@@ -184,6 +184,7 @@ import Testing
             }
             #expect(code == ENOSPC)
             #expect(written > 5)
+            try cell.check("restarts.full_cell")
             for number in 0..<written { #expect(unlink("\(cell.mount)/fill-\(number)") == 0) }
             try eventually("there is room again", limit: 40) {
                 (try? writeFile(cell.mount + "/again", noise(2 << 20, seed: 1), sync: true)) != nil

@@ -16,7 +16,8 @@ import Testing
     @Test("They survive a crash with a keeper, which repeats reads and fails changes")
     func keeper() throws {
         try check(
-            "keeper", "crash_loop", "calls", "shortened", "bystanders", "both_killed", "dead_mount")
+            "keeper", "crash_loop", "calls", "shortened", "bystanders", "restart_after_loss",
+            "both_killed", "dead_mount")
     }
 
     @Test("A successor inherits the keys and the masters", .enabled(if: Scenario.isFull))

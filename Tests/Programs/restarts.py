@@ -2,6 +2,7 @@
 
 import ctypes
 import fcntl
+import itertools
 import json
 import mmap
 import os
@@ -10,6 +11,7 @@ import signal
 import struct
 import subprocess
 import sys
+import time
 from pathlib import Path
 
 from mounts import Command, Mount
@@ -272,6 +274,43 @@ def bystanders():
         for file in lost, mapped, other:
             os.close(file)
         assert "mapped" not in martlet("umount", mount.path, status=1)
+
+
+def restart_after_loss():
+    """A restart does not end the refusal of removals."""
+    with Mount("paused", "keeper") as mount:
+        os.close(write(mount / "original", b"old"))
+        copy = write(mount / "copy", b"")
+        again = Command("mount", "--restart", mount.path)
+        with stopped("chunkserver"):
+            os.write(copy, b"old")
+            start = time.monotonic()
+            mount.kill(waits=False)
+        mount.wait_for_server(2)
+        again.run()
+        error = error_of(os.unlink, mount / "original")
+        assert error == "EIO" or time.monotonic() > start + 5
+        error_of(os.close, copy)
+
+
+def full_cell():
+    """On a full cell, `rename` and `umount` repeat an error that only `close` has returned."""
+
+    def lose(path):
+        file = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_TRUNC)
+        is_written = not error_of(os.write, file, os.urandom(1 << 19))
+        return error_of(os.close, file) == "ENOSPC" and is_written
+
+    with Mount("full") as mount:
+        paths = (mount / f"draft-{number}" for number in itertools.count())
+        first, second = itertools.islice(filter(lose, paths), 2)
+        assert error_of(os.rename, first, mount / "fill-0") == "ENOSPC"
+        mount.restart()
+        assert error_of(os.rename, second, mount / "fill-0") == "ENOSPC"
+        with open(second) as file:
+            assert error_of(os.fsync, file) == "ENOSPC"
+        assert (mount / "fill-0").stat().st_size == 4 << 20
+        assert "were lost" in martlet("umount", mount.path, status=1)
 
 
 def both_killed():

@@ -498,6 +498,6 @@ package final class Flusher: Sendable {
         guard metadata.hasJournal else { return }
         // The journal of a dead session is reported as lost before the change can proceed.
         try metadata.commitJournal(.endedSession, deadline)
-        try losses.checkRemoval(begun: deadline.begin)
+        if losses.refusesRemoval(begun: deadline.begin) { throw .io }
     }
 }

@@ -55,9 +55,12 @@ package final class LossLog: Sendable {
         clientLog.error("\(names.path(of: inode)): inode \(inode): \(description)")
     }
 
-    /// Makes the next sync of the mount repeat an error that a descriptor has reported.
-    package func failNextSync(_ error: FileError) {
+    /// Makes the next sync of the mount repeat an error of `close`, which a shell ignores.
+    package func noteFailedClose(of inode: InodeID, _ error: FileError) {
         state.withLock { state in
+            // `record` has failed the sync already.
+            let isNoted = state.pending.contains(inode) && state.counted[inode] == nil
+            guard error == .noSpace || isNoted else { return }
             if !state.failsSync { (state.failsSync, state.error) = (true, error) }
             recordSummary(&state)
         }
@@ -96,12 +99,15 @@ package final class LossLog: Sendable {
         }
     }
 
-    /// A crash may have interrupted the refusal of destructive calls.
+    /// The takeover may have interrupted the refusal of destructive calls.
     package func restartRemovalPause() {
         state.withLock {
             if $0.failsSync { $0.removalsResume = BootClock.now() + Self.removalPause }
         }
     }
+
+    /// Follows the last `inherit`. The record of a file has no error, so it gets that of the mount.
+    package func endInheritance() { state.withLock { $0.pending.setErrors(to: $0.error) } }
 
     /// The file was removed, so no sync covers its lost changes any more.
     package func dismiss(_ inode: InodeID) { state.withLock { _ = $0.pending.remove(inode) } }
@@ -149,9 +155,26 @@ package final class LossLog: Sendable {
         state.withLock { ($0.count, $0.firstPaths) }
     }
 
+    /// Describes the losses for the end of the client; nil if there were none. Losses that a
+    /// descriptor has reported count only if that was its `close`, and no sync has followed.
+    package var finalReport: String? {
+        var (count, paths) = summary
+        if count == 0 {
+            let inodes = state.withLock { $0.failsSync ? $0.pending.inodes : [] }
+            (count, paths) = (inodes.count, inodes.prefix(ClientReport.pathCount).map(names.path))
+        }
+        guard count > 0 else { return nil }
+        let list = (paths + (count > paths.count ? ["…"] : [])).joined(separator: ", ")
+        return "changes to \(count) file\(count == 1 ? "" : "s") were lost: \(list)"
+    }
+
     /// Whether a file has a loss that neither its own sync nor one of the mount has reported.
     package func isUnreported(_ inode: InodeID) -> Bool {
         state.withLock { $0.failsSync && $0.pending.contains(inode) }
+    }
+    /// The error for the first rename of such a file. Its next sync still fails.
+    package func takeRenameError(of inode: InodeID) -> FileError? {
+        state.withLock { $0.failsSync ? $0.pending.takeForRename(of: inode) : nil }
     }
     /// The error for a sync of one file or directory.
     package func takeError(of inode: InodeID, for report: SyncReport?) -> FileError? {
@@ -174,9 +197,9 @@ package final class LossLog: Sendable {
         }
     }
 
-    /// Refuses a destructive call that has begun before a loss or shortly after it, unless a sync
-    /// of the mount has reported the loss. The lost files may be that content's new copy (K19).
-    func checkRemoval(begun: Instant) throws(FileError) {
-        if state.withLock({ begun < $0.removalsResume }) { throw .io }
+    /// A destructive call fails if it has begun before a loss or shortly after it, unless a sync of
+    /// the mount has reported the loss. The lost files may be that content's new copy (K19).
+    package func refusesRemoval(begun: Instant) -> Bool {
+        state.withLock { begun < $0.removalsResume }
     }
 }

@@ -15,6 +15,7 @@ package struct PendingErrors {
         var scope = Scope.anyChange
         /// The `lossCount` at the inode's last loss.
         var number = 0
+        var hasFailedRename = false
     }
 
     package static let capacity = 65_536
@@ -49,6 +50,12 @@ package struct PendingErrors {
         if let duplicate = records.updateValue(entry, forKey: inode) { recovery?.remove(duplicate) }
     }
 
+    mutating func setErrors(to error: FileError) {
+        for inode in errors.keys { errors[inode]?.error = error }
+    }
+
+    var inodes: [InodeID] { errors.keys.sorted() }
+
     /// Whether `take` would return an error.
     func contains(_ inode: InodeID) -> Bool {
         errors[inode] != nil || errors[Self.anyInode] != nil && hasReported[inode] != true
@@ -60,6 +67,13 @@ package struct PendingErrors {
         guard let shared = errors[Self.anyInode], hasReported[inode] != true else { return own }
         hasReported.set(inode, to: true)
         return own ?? shared.error
+    }
+
+    /// Returns the error once for each loss.
+    mutating func takeForRename(of inode: InodeID) -> FileError? {
+        guard let own = errors[inode], !own.hasFailedRename else { return nil }
+        errors[inode]?.hasFailedRename = true
+        return own.error
     }
 
     @discardableResult

@@ -172,12 +172,7 @@ package final class FileSystem: Sendable {
     }
 
     /// Describes the changes that were lost after their calls had succeeded; nil if none were.
-    package var lossSummary: String? {
-        let (count, paths) = data.losses.summary
-        guard count > 0 else { return nil }
-        let list = (paths + (count > paths.count ? ["…"] : [])).joined(separator: ", ")
-        return "changes to \(count) file\(count == 1 ? "" : "s") were lost: \(list)"
-    }
+    package var lossSummary: String? { data.losses.finalReport }
 
     /// Where a mount keeps the state that its successor needs.
     package var recovery: RecoveryLog? { masters.recovery }

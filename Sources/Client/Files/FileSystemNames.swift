@@ -229,7 +229,7 @@ extension FileSystem {
             namespace.change(.removeDirectory(parent: parent, name: name, by: remover), deadline))
     }
     /// Renames atomically. Returns the inodes that it knows to have moved. Errors: as rename(2); io
-    /// (content of the file is lost).
+    /// or noSpace (content of the file is lost).
     @discardableResult package func rename(
         _ parent: InodeID, _ name: [UInt8], _ newParent: InodeID, _ newName: [UInt8],
         flags: RenameFlags, whiteout: Whiteout? = nil, by remover: Remover? = nil,
@@ -272,7 +272,10 @@ extension FileSystem {
     ) throws(FileError) {
         guard data.budget.hasLosses else { return }
         let moved = try lookup(parent, name, cancellation)
+        // A `close` may have returned the error, but the program may have ignored that.
+        let ignored = moved.kind == .file ? data.losses.takeRenameError(of: moved.inode) : nil
         if table.reportLoss(of: moved.inode) { throw .io }
+        if let ignored { throw ignored }
     }
 
     /// The entries after `cookie` (0: from the start), in cookie order. Cookies are at least 3. The

@@ -37,8 +37,7 @@ extension FileSystem {
         let own = file.takeFlushError(isClose: isClose)
         let pending = isClose ? nil : data.losses.takeError(of: file.inode, for: report)
         if let failure = own ?? pending {
-            // A shell ignores the result of `close` after a redirection.
-            if isClose, failure == .noSpace { data.losses.failNextSync(failure) }
+            if isClose { data.losses.noteFailedClose(of: file.inode, failure) }
             throw failure
         }
         if locks.hasLost(file.id) { throw .io }

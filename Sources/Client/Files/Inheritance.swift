@@ -67,6 +67,7 @@ struct Inheritance {
                 replacedEntries.append(entry)
             }
         }
+        losses.endInheritance()
         sessions.sort { $0.id > $1.id }
         self.handles = handles.values.sorted { $0.number < $1.number }
         replacedEntries += holds.filter { handles[$0.handle] == nil }.map(\.entry)

@@ -228,7 +228,9 @@ private struct Takeover {
     private func reportLosses(_ unsynced: [InodeID]) {
         let unreported = inheritance.failures.filter { $0.value.reported < $0.value.count }.keys
         client.table.noteLoss(of: unreported.filter { !client.table.isOpen($0) }.sorted())
-        if !inheritance.failures.isEmpty { client.data.budget.noteLoss() }
+        if !inheritance.failures.isEmpty || client.lossSummary != nil {
+            client.data.budget.noteLoss()
+        }
         if !inheritance.isSettled { client.data.losses.restartRemovalPause() }
         guard !unsynced.isEmpty else { return }
         client.data.reportLoss(

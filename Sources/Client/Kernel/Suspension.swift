@@ -12,6 +12,7 @@ import Platform
 package final class Suspension {
     private let cache: KernelCache
     private var client: FileSystem { cache.client }
+    private let start = BootClock.now()
     private var settled = RecoveryLog.Entry.none
 
     /// Stops the kernel from caching names. Errors: notSupported (the masters run an older
@@ -42,6 +43,8 @@ package final class Suspension {
         guard let session = client.masters.liveSession else { return }
         // Access times are not worth a failed restart.
         try? client.accesses.send(through: client.metadata, session)
+        // The successor of an unsettled process continues to refuse destructive calls (K19).
+        if client.data.losses.refusesRemoval(begun: start) { return }
         client.masters.recovery?.set(&settled, to: .settled)
     }
 
