@@ -59,6 +59,10 @@ extension Cell {
                     denied "not permitted" rm -f team/$file
                 done
                 denied "Permission denied" truncate -s 0 team/open
+                setfacl -m u:65534:- mnt/projects/open; setfacl -m u:65534:r mnt/projects/closed
+                denied "Permission denied" cat team/open
+                test "$(cat team/closed)" = root
+                setfacl -b mnt/projects/open mnt/projects/closed
                 test "$(alice cat team/hers team/open | xargs)" = "hers all"
                 head -c 70M /dev/urandom >large; cp -r \(sources)/Sources large team/
                 cp team/large team/copy; sync team

@@ -6,6 +6,7 @@ import ClientData
 import ClientMetadata
 import ClientPure
 package import ClientSessions
+package import FileTree
 import Platform
 
 extension FileSystem {
@@ -307,6 +308,21 @@ extension FileSystem {
         _ inode: InodeID, _ name: [UInt8], _ cancellation: Cancellation? = nil
     ) throws(FileError) -> [UInt8] {
         try namespace.extendedAttribute(inode, name, deadline(cancellation))
+    }
+
+    /// The entries of the object's access ACL, which the masters have validated.
+    package func accessList(of object: Attributes, _ cancellation: Cancellation? = nil)
+        throws(FileError) -> [AccessList.Entry]?
+    {
+        guard object.flags.contains(.accessList) else { return nil }
+        do throws(FileError) {
+            let bytes = try extendedAttribute(object.inode, AccessList.access, cancellation)
+            return AccessList(bytes)?.entries ?? []
+        } catch {
+            // A directory may have only a default ACL.
+            if error == .noAttribute { return nil }
+            throw error
+        }
     }
 
     /// The `security.capability` attribute, or nil. The kernel requests it before each write, so

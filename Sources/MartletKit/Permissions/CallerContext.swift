@@ -28,22 +28,9 @@ package struct CallerContext: Sendable {
 
     package func require(_ wanted: Rights, on object: Attributes) throws(FileError) {
         if credentials.isPrivileged { return }
-        let entries = object.user == credentials.user ? nil : try accessList(of: object)
+        let entries = object.user == credentials.user ? nil : try fileSystem.accessList(of: object)
         guard object.allows(wanted, to: credentials.user, entries, isMember: credentials.isMember)
         else { throw .accessDenied }
-    }
-
-    /// The entries of the object's access ACL, which the masters have validated.
-    private func accessList(of object: Attributes) throws(FileError) -> [AccessList.Entry]? {
-        guard object.flags.contains(.accessList) else { return nil }
-        do throws(FileError) {
-            let bytes = try fileSystem.extendedAttribute(object.inode, AccessList.access)
-            return AccessList(bytes)?.entries ?? []
-        } catch {
-            // A directory may have only a default ACL.
-            if error == .noAttribute { return nil }
-            throw error
-        }
     }
 
     /// Checks that a name may be added to a directory, or that its `existing` object may be removed

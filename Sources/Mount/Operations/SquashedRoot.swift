@@ -19,14 +19,16 @@ extension FuseOperations {
         return found?.user == ClientKey.nobody ? nil : found
     }
 
-    /// Throws `accessDenied`. Entries of an ACL grant the squashed root nothing.
+    /// Throws `accessDenied`.
     func require(
         _ wanted: Rights, on number: fuse_ino_t, _ request: FuseRequest,
         _ cancellation: Cancellation
     ) throws(FileError) {
         guard let found = try foreign(number, request, cancellation) else { return }
-        let isMember = found.group == ClientKey.nobody && !found.flags.contains(.accessList)
-        guard found.allows(wanted, to: ClientKey.nobody, nil, isMember: { _ in isMember }) else {
+        let (nobody, entries) = (
+            ClientKey.nobody, try fileSystem.accessList(of: found, cancellation)
+        )
+        guard found.allows(wanted, to: nobody, entries, isMember: { $0 == nobody }) else {
             throw .accessDenied
         }
     }
