@@ -101,8 +101,25 @@ final class PromisesScenario: StoryScenario, Scenario, @unchecked Sendable {
                 program.pause(5_000)
             }
             expect(refusals > 0, "no-space", "no call reported the full cell")
+            try replaceDespiteFailedClose(program)
         }
         audit("no-space", closedBefore: world.now)
+    }
+
+    /// A shell ignores the error of `close` in `echo new >draft && mv draft file`.
+    private func replaceDespiteFailedClose(_ program: Program) throws {
+        let (files, draft) = (program.files, -1)
+        guard let target = closed.keys.min() else { return }
+        let file = try program.open(draft, in: directory)
+        let isWritten = (try? program.write(Program.content(7), to: file)) != nil
+        let isClosed = (try? files.close(file, by: 0)) != nil
+        files.release(file)
+        guard isWritten, !isClosed else { return }
+        reached.insert("close-refused")
+        expect(files.lossSummary?.contains("file-") == true, "silent-loss", "no path is named")
+        // If the rename succeeds, the audit finds an empty file.
+        _ = try? files.rename(
+            directory, Program.name(draft), directory, Program.name(target), flags: [])
     }
 
     private func loseSession() {

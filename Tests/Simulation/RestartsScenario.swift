@@ -405,19 +405,29 @@ final class RestartsScenario: StoryScenario, Scenario, @unchecked Sendable {
     }
 
     /// A closed file loses its content. Like git, the program tries a rename if its link fails.
+    /// Like gzip, another one removes the original. A restart may follow the crash.
     private func nameLostDraft() {
         let (draft, name) = (Program.name(2), Program.name(3))
         let opened = open(2, [], in: own)
+        _ = open(4, [1], in: own)
         inMount { [self] server in
             server.release(opened.handle)
             try server.files.syncAll()
             try server.program.put(2, in: own)
         }
+        let pauseEnd = world.now + .seconds(5)
         replaceProcess()
+        if random.chance(1, of: 2) {
+            waitUntil("the takeover") { mount.isServing }
+            replaceProcess(crashes: false)
+        }
         inMount { [self] server in
             let files = server.files
             guard try server.program.get(2, in: own) != Program.content(2) else { return }
             reached.insert("draft-lost")
+            if world.now < pauseEnd {
+                expect((try? files.unlink(own, Program.name(4))) == nil, "silent-loss", "unlink")
+            }
             expect((try? files.link(opened.inode, own, name)) == nil, "silent-loss", "link")
             let renamed = try? files.rename(own, draft, own, name, flags: [])
             expect(renamed == nil, "silent-loss", "rename")

@@ -186,9 +186,8 @@ private func expectNoFailure(
         try await expectNoFailure(
             "promises", from: 700_000, count: 80, batch: 40,
             probes: [
-                "brokenLink", "crash", "faults", "fullCell", "loss-reported", "newNames",
-                "openFile",
-                "replace", "staleTail", "twoWriters",
+                "brokenLink", "close-refused", "crash", "faults", "fullCell", "loss-reported",
+                "newNames", "openFile", "replace", "staleTail", "twoWriters",
             ])
     }
 

@@ -159,10 +159,13 @@ package final class LossLog: Sendable {
     /// descriptor has reported count only if that was its `close`, and no sync has followed.
     package var finalReport: String? {
         var (count, paths) = summary
-        if count == 0 {
-            let inodes = state.withLock { $0.failsSync ? $0.pending.inodes : [] }
-            (count, paths) = (inodes.count, inodes.prefix(ClientReport.pathCount).map(names.path))
+        let closed = state.withLock { state in
+            // With a counted loss, the table also holds directories, which are not listed.
+            let files = state.pending.inodes(losing: count == 0 ? nil : .content)
+            return state.failsSync ? files.filter { state.counted[$0] == nil } : []
         }
+        count += closed.count
+        paths += closed.prefix(max(0, ClientReport.pathCount - paths.count)).map(names.path)
         guard count > 0 else { return nil }
         let list = (paths + (count > paths.count ? ["…"] : [])).joined(separator: ", ")
         return "changes to \(count) file\(count == 1 ? "" : "s") were lost: \(list)"

@@ -54,7 +54,9 @@ package struct PendingErrors {
         for inode in errors.keys { errors[inode]?.error = error }
     }
 
-    var inodes: [InodeID] { errors.keys.sorted() }
+    func inodes(losing scope: Scope?) -> [InodeID] {
+        errors.filter { scope == nil || $0.value.scope == scope }.keys.sorted()
+    }
 
     /// Whether `take` would return an error.
     func contains(_ inode: InodeID) -> Bool {
