@@ -173,15 +173,15 @@ package struct InodeState {
 
     /// Applies attributes and a layout from the same reply.
     package mutating func adopt(_ new: Attributes, _ layout: Layout, first: UInt32, count: UInt32) {
-        let isNews = new.changed >= attributes.changed && layout.truncation >= map.truncation
+        let isCurrent = new.changed >= attributes.changed && layout.truncation >= map.truncation
         if layout.truncation == map.truncation {
             adopt(new)
-        } else if isNews {
+        } else if isCurrent {
             if new.size > size { pages.order.noteGrowth() }
             attributes = new
         }
         learn(layout, first: first, count: count)
-        if isNews { validity.noteLayout(isConsistent: true) }
+        if isCurrent { validity.noteLayout(isConsistent: true) }
     }
 
     /// Applies the reply to a local truncation. Returns the attributes to show.
@@ -223,9 +223,9 @@ package struct InodeState {
         switch outcome {
         case .done(let new):
             guard truncation == map.truncation else { return }
-            let isNews = new.changed >= attributes.changed
+            let isCurrent = new.changed >= attributes.changed
             adopt(new)
-            if isNews { validity.noteLayout(isConsistent: true) }
+            if isCurrent { validity.noteLayout(isConsistent: true) }
             validity.confirm(change: new.changed)
         case .outdated(let new, let layout):
             adopt(new, layout, first: 0, count: 0)

@@ -252,8 +252,9 @@ package final class KernelFiles: Sendable {
         _ wish: FileLock, through file: OpenFile, waits: Bool, _ cancellation: Cancellation
     ) throws(FileError) {
         if !wish.isExclusive { writeMappedPages(under: wish) }
-        let isNews = try client.lock(wish, through: file, waits: waits, cancellation)
-        if isNews, !client.revalidator.keepsPages(afterLocking: file) { order.invalidateNow(file) }
+        let mayBeStale = try client.lock(wish, through: file, waits: waits, cancellation)
+        guard mayBeStale, !client.revalidator.keepsPages(afterLocking: file) else { return }
+        order.invalidateNow(file)
     }
 
     package func unlock(_ range: FileLock, _ cancellation: Cancellation) throws(FileError) {
