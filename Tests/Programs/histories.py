@@ -1,7 +1,8 @@
 """Enumerates short histories of one file on two mounts. HistoryTests runs these cases.
 
 A history has a prior state of the caches, a few changes, and a first kind of observation. After
-its last change, both mounts must show the model's names, attributes, access and content at once.
+its last change, both mounts and an S3 gateway must show the model's names, attributes, access and
+content at once.
 """
 
 import ctypes
@@ -10,12 +11,16 @@ import json
 import mmap
 import os
 import random
+import re
 import struct
+import subprocess
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, field
+from functools import partial
 
-from support import FIRST, SECOND, error_of, eventually, get, martlet, outlast, put
+from s3_client import Client, Key
+from support import FIRST, FOLDER, PROGRAM, SECOND, error_of, eventually, get, martlet, outlast, put
 
 MOUNTS = {"A": FIRST, "B": SECOND}
 NAMES = "a/f", "a/g", "b/h"
@@ -53,6 +58,8 @@ class World:
 
     folder: str
     descriptors: ExitStack
+    # The gateway's clients for root and for the guest.
+    s3: list[Client]
     names: dict[str, File] = field(default_factory=dict)
     stamp: int = 0
 
@@ -216,8 +223,21 @@ def access(_, path, file):
 OBSERVATIONS = attributes, content, label, access
 
 
+def observe_objects(world):
+    for name in NAMES:
+        file = world.names.get(name)
+        own, guest = (client("GET", f"/{world.folder}/{name}") for client in world.s3)
+        found = own.status, guest.status, file and own.body == file.content
+        expected = (200, 200 if file.admits_guest else 403, True) if file else (404, 404, None)
+        if found != expected:
+            return f"{name} through S3: {found}, not {expected}"
+    return None
+
+
 def observe(world, mount, names, first=0):
-    """Returns the first difference from the model."""
+    """Returns the first difference from the model. The mount None is the gateway."""
+    if not mount:
+        return observe_objects(world)
     for name in names:
         path = world.path(mount, name)
         if name not in world.names:
@@ -247,8 +267,8 @@ def delegated(world):
 
 
 def leased(world):
-    """Both mounts have the directories, the pages and the ACL."""
-    for mount in "BAB" * 2:
+    """Both mounts have the directories, the pages and the ACL. The gateway has the blocks."""
+    for mount in None, *"BAB" * 2:
         assert not observe(world, mount, NAMES)
 
 
@@ -274,10 +294,10 @@ def inbox(world):
 STATES = {each.__name__: each for each in (delegated, leased, opened, linked, inbox)}
 
 
-def play(number, history):
+def play(s3, number, history):
     state, first, steps = history
     with ExitStack() as descriptors:
-        world = World(f"v/{number}", descriptors)
+        world = World(f"v/{number}", descriptors, s3)
         for directory in "", "a", "b":
             os.mkdir(world.path("A", directory))
         world.create("A", NAMES[0])
@@ -289,6 +309,8 @@ def play(number, history):
             # The mount that has made the last change could recall the other's caches.
             order = sorted(MOUNTS, key=steps[-1][0].__eq__)
             names = sorted(NAMES, key=lambda name: name[0] != order[0].lower())
+            # So could the gateway, which therefore looks first in only some histories.
+            order.insert(0 if number % 5 == 4 else len(order), None)
             fault = next(filter(None, (observe(world, m, names, first) for m in order)), None)
         except (OSError, AssertionError) as error:
             fault = repr(error)
@@ -307,16 +329,38 @@ def used_bytes():
     return json.loads(martlet("volume", "list", "/v", "--json"))["volumes"][0]["bytes"]
 
 
+@contextmanager
+def gateway():
+    """Serves the root, so the volume is a bucket. Yields the clients of `World.s3`."""
+
+    def key(user):
+        name = f"user-{user}"
+        options = "--s3", f"{user}:{user}", "--no-root-squash", "-o", FOLDER / name
+        martlet("key", "new", name, "--path", "/", *options)
+        printed = json.loads(martlet("s3", "credentials", name, "--json"))
+        return Key(printed["access_key"], printed["secret_key"])
+
+    command = PROGRAM, "s3", "serve", "--root", "/", "--listen", "127.0.0.1:0"
+    with (log := FOLDER / "gateway.log").open("w") as output:
+        process = subprocess.Popen(command, stdout=output, stderr=output)
+    try:
+        port = eventually("the gateway listens", lambda: re.search(r"\.1:(\d+)", log.read_text()))
+        yield [Client(int(port[1]), key(user)) for user in (0, GUEST)]
+    finally:
+        process.terminate()
+        process.wait()
+
+
 def check(histories):
     if os.geteuid() == 0:
         os.setgroups([])
     os.umask(0o022)
     martlet("volume", "create", "/v", "--yes")
-    with ThreadPoolExecutor(THREADS) as pool:
-        faults = [fault for fault in pool.map(play, itertools.count(), histories) if fault]
-    assert not faults, "\n".join([f"{len(faults)} of {len(histories)} histories fail:", *faults])
-    # A mount that has just looked a file up holds it for two renewals of its session.
-    eventually("the removed files return their space", lambda: used_bytes() == 0, limit=40)
+    with gateway() as s3, ThreadPoolExecutor(THREADS) as pool:
+        faults = list(filter(None, pool.map(partial(play, s3), itertools.count(), histories)))
+        assert not faults, "\n".join([f"{len(faults)} of {len(histories)} fail:", *faults])
+        # A mount that has just looked a file up holds it for two renewals of its session.
+        eventually("the removed files return their space", lambda: used_bytes() == 0, limit=40)
 
 
 def sample(length, count):
