@@ -151,11 +151,12 @@ final class PromisesScenario: StoryScenario, Scenario, @unchecked Sendable {
 
     private func auditAfterSync(isSynced: Bool) {
         perform(writer) { [self] program in
+            let isNamed = !isSynced && program.files.lossSummary?.contains("file-") == true
             do throws(FileError) {
                 return try program.files.syncAll()
             } catch {
-                // The sync repeats an ENOSPC from `close`; all other files must be intact.
-                if error == .noSpace, program.files.lossSummary == nil { return }
+                // The sync repeats an error from `close`; all other files must be intact.
+                if error == .noSpace || isNamed, program.files.lossSummary == nil { return }
             }
             reached.insert("loss-reported")
             closed = [:]

@@ -109,6 +109,7 @@ private func expectNoFailure(
             ("accidents", 703),
             ("accidents", 1004),
             ("replicas", 3_000_076), ("promises", 9_000_252), ("pages", 238), ("restarts", 403),
+            ("promises", 8_100_531),
         ])
     func once(_ scenario: String, _ seed: Int) async throws {
         let result = try await simulate(["--scenario", scenario, "--seed", "\(seed)"])
