@@ -219,9 +219,10 @@ final class FilesProgram: SimProgram, @unchecked Sendable {
             let places = (first..<first + count).map { FilesHistory.place(number, $0) }
             let stamp = history.stamp(of: process.number)
             history.check.invoke(stamp, at: places)
-            unsynced[number, default: []].append((stamp, places))
             say("writes \(stamp) to \(first) + \(count) of file \(number)")
             try write(Array(repeating: stamp, count: count), to: file, at: first)
+            // Another thread's sync covers the write only once it has returned.
+            unsynced[number, default: []].append((stamp, places))
         }
         if random.chance(1, of: 2) {
             let synced = unsynced[number] ?? []
