@@ -428,7 +428,9 @@ final class RestartsScenario: StoryScenario, Scenario, @unchecked Sendable {
             if world.now < pauseEnd {
                 expect((try? files.unlink(own, Program.name(4))) == nil, "silent-loss", "unlink")
             }
-            expect((try? files.link(opened.inode, own, name)) == nil, "silent-loss", "link")
+            for _ in 0..<2 {
+                expect((try? files.link(opened.inode, own, name)) == nil, "silent-loss", "link")
+            }
             let renamed = try? files.rename(own, draft, own, name, flags: [])
             expect(renamed == nil, "silent-loss", "rename")
             expect((try? files.syncAll()) == nil, "silent-loss", "the mount reports nothing")
