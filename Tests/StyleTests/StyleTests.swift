@@ -100,10 +100,9 @@ func pureCode() {
 
 @Test("Pure code decides nothing with floating point (T3)")
 func noFloats() {
-    // Intervals turn into seconds for people in Base; nothing else does.
-    let files = Repository.sources.filter {
-        isPure($0) && $0.path != "Sources/Base/Core/Instant.swift"
-    }
+    // Intervals turn into seconds for people in Base, and JSON prints them. It reads only integers.
+    let exempt = ["Sources/Base/Core/Instant.swift", "Sources/Base/Core/JSON.swift"]
+    let files = Repository.sources.filter { isPure($0) && !exempt.contains($0.path) }
     expectNone(
         places(files) {
             $0.mentions("Double", "Float") && $0.contains(/\b(Double|Float|CGFloat)\b/)

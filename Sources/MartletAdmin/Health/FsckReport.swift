@@ -1,6 +1,6 @@
 // Compares the replicas that the masters expect with those that the chunk servers have.
 
-import Base
+package import Base
 import Glibc
 package import MartletKit
 import Placement

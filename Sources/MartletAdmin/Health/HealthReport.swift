@@ -1,6 +1,6 @@
 // The health of a cell: findings with stable codes, their causes, and what to do next.
 
-import Base
+package import Base
 import ClientSessions
 package import MartletKit
 import Placement

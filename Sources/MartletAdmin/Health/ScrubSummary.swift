@@ -1,7 +1,7 @@
 // The scrub state of every disk.
 
-import Base
-package import MartletKit
+package import Base
+import MartletKit
 package import Wire
 
 package struct ScrubSummary: PlainReport {

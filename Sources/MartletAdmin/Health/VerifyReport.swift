@@ -1,6 +1,6 @@
 // Reads every replica of every block of files, and compares the replicas.
 
-import Base
+package import Base
 import Client
 import ClientAdmin
 import ClientData

@@ -6,7 +6,7 @@
 //   move SET EPOCH FROM TO BYTES SCORE REASON…        in the order in which they are made
 //   digest HEX
 
-import Base
+package import Base
 package import MartletKit
 import Placement
 import Wire

@@ -1,6 +1,6 @@
 // Why replicas are where they are, and what repairs and drains are waiting for.
 
-import Base
+package import Base
 package import MartletKit
 import Placement
 import Wire

@@ -1,6 +1,6 @@
 // Where the chunks of files are stored.
 
-import Base
+package import Base
 import ClientAdmin
 package import MartletKit
 import Wire

@@ -1,6 +1,6 @@
 // The connected clients, with their keys, addresses, locks and faults.
 
-import Base
+package import Base
 package import MartletKit
 import Wire
 

@@ -1,6 +1,6 @@
 // The summary of a cell: masters, chunk servers, replica sets and content.
 
-import Base
+package import Base
 package import MartletKit
 import Wire
 

@@ -3,7 +3,7 @@
 // Servers count requests by key. A key's requests are attributed to the innermost volume that
 // contains the key's directory.
 
-import Base
+package import Base
 package import MartletKit
 package import Wire
 

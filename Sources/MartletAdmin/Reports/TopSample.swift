@@ -1,6 +1,6 @@
 // The samples of `martlet top`: the load by server, operation, client and tenant.
 
-import Base
+package import Base
 import ClientAdmin
 import ClientSessions
 package import MartletKit

@@ -1,6 +1,6 @@
 // The chunk servers of a cell, and draining them.
 
-import Base
+package import Base
 package import MartletKit
 import Wire
 

@@ -1,6 +1,6 @@
 // Maintenance: hosts and servers that may be down for a while without causing repairs.
 
-import Base
+package import Base
 package import MartletKit
 import Wire
 

@@ -1,7 +1,7 @@
 // The masters of a cell: which one leads, which ones vote, and how far each one lags.
 
-import Base
-package import MartletKit
+package import Base
+import MartletKit
 package import Wire
 
 package struct MasterReport: PlainReport {

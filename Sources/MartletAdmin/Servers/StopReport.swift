@@ -1,6 +1,6 @@
 // Whether reads and writes continue while some chunk servers are stopped.
 
-import Base
+package import Base
 import Glibc
 package import MartletKit
 import Placement

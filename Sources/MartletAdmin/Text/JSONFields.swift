@@ -3,7 +3,8 @@
 // Fields keep the order in which they are written, and nil becomes `null`. `JSONEncoder` does
 // neither, and it cannot escape names that are not UTF-8.
 
-package import MartletKit
+package import Base
+import MartletKit
 
 package protocol JSONConvertible {
     var json: JSON { get }

@@ -1,6 +1,6 @@
 // Volumes with their usage and settings.
 
-import Base
+package import Base
 package import MartletKit
 package import VolumeTools
 package import Wire

@@ -1,5 +1,6 @@
 // Printing reports.
 
+import Base
 import MartletAdmin
 import MartletKit
 

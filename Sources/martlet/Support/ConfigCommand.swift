@@ -1,6 +1,7 @@
 // `martlet config`: the selected cell, and the source of that setting.
 
 import ArgumentParser
+import Base
 import MartletAdmin
 import MartletKit
 

@@ -1,11 +1,8 @@
-// JSON, as much of it as cell.json and --json need: written by hand, because the product has no
-// Foundation.
+// JSON for cell.json, --json and the policies of S3. The product has no Foundation.
 //
 // Invariants:
 //  1. Objects keep the order of their fields.
 //  2. The reader takes at most 1 MiB and 32 levels, and never traps.
-
-import Base
 
 /// A JSON value; numbers are integers, or doubles that were made here.
 package indirect enum JSON: Sendable {
