@@ -142,7 +142,8 @@ let package = Package(
             "ClientAdmin", "MartletKit"),
         module(
             "S3Gateway", "Base", "Platform", "FileTree", "Wire", "Transport", "ClientSessions",
-            "ClientData", "Client", "MartletKit", "S3Protocol", log, deque, nioCore, nioHTTP),
+            "ClientData", "Client", "ClientAdmin", "MartletKit", "S3Protocol", log, deque, nioCore,
+            nioHTTP),
         module(
             "MartletAdmin", "Base", "Platform", "Placement", "Wire", "Transport", "Node", "Master",
             "MasterState", "Supervisor", "ClientSessions", "ClientData", "Client", "ClientAdmin",

@@ -11,10 +11,12 @@ package struct S3Error: Error, Sendable {
         case badDigest = "BadDigest"
         case badRequest = "BadRequest"
         case bucketAlreadyExists = "BucketAlreadyExists"
+        case bucketAlreadyOwned = "BucketAlreadyOwnedByYou"
         case bucketNotEmpty = "BucketNotEmpty"
         case contentHashMismatch = "XAmzContentSHA256Mismatch"
         case entityTooLarge = "EntityTooLarge"
         case entityTooSmall = "EntityTooSmall"
+        case formTooLarge = "MaxPostPreDataLengthExceededError"
         case headersTooLarge = "RequestHeaderSectionTooLarge"
         case incompleteBody = "IncompleteBody"
         case insufficientStorage = "InsufficientStorage"
@@ -26,26 +28,34 @@ package struct S3Error: Error, Sendable {
         case invalidDigest = "InvalidDigest"
         case invalidPart = "InvalidPart"
         case invalidPartOrder = "InvalidPartOrder"
+        case invalidPolicyDocument = "InvalidPolicyDocument"
         case invalidRange = "InvalidRange"
         case invalidRequest = "InvalidRequest"
         case invalidTag = "InvalidTag"
         case invalidURI = "InvalidURI"
         case keyConflict = "KeyConflict"
         case keyTooLong = "KeyTooLongError"
+        case malformedForm = "MalformedPOSTRequest"
+        case malformedPolicy = "MalformedPolicy"
         case malformedTrailer = "MalformedTrailerError"
         case malformedXML = "MalformedXML"
         case messageTooLong = "MaxMessageLengthExceeded"
         case metadataTooLarge = "MetadataTooLarge"
         case methodNotAllowed = "MethodNotAllowed"
         case missingContentLength = "MissingContentLength"
+        case noSuchAccessBlock = "NoSuchPublicAccessBlockConfiguration"
         case noSuchBucket = "NoSuchBucket"
         case noSuchCORS = "NoSuchCORSConfiguration"
         case noSuchEncryption = "ServerSideEncryptionConfigurationNotFoundError"
         case noSuchKey = "NoSuchKey"
         case noSuchLifecycle = "NoSuchLifecycleConfiguration"
+        case noSuchObjectLock = "ObjectLockConfigurationNotFoundError"
+        case noSuchOwnership = "OwnershipControlsNotFoundError"
         case noSuchPolicy = "NoSuchBucketPolicy"
+        case noSuchReplication = "ReplicationConfigurationNotFoundError"
         case noSuchTagSet = "NoSuchTagSet"
         case noSuchUpload = "NoSuchUpload"
+        case noSuchWebsite = "NoSuchWebsiteConfiguration"
         case notImplemented = "NotImplemented"
         case preconditionFailed = "PreconditionFailed"
         case quotaExceeded = "QuotaExceeded"
@@ -61,10 +71,12 @@ package struct S3Error: Error, Sendable {
                 .signatureMismatch, .timeTooSkewed:
                 403
             case .noSuchBucket, .noSuchCORS, .noSuchEncryption, .noSuchKey, .noSuchLifecycle,
-                .noSuchPolicy, .noSuchTagSet, .noSuchUpload:
+                .noSuchPolicy, .noSuchTagSet, .noSuchUpload, .noSuchAccessBlock, .noSuchObjectLock,
+                .noSuchOwnership, .noSuchReplication, .noSuchWebsite:
                 404
             case .methodNotAllowed: 405
-            case .bucketAlreadyExists, .bucketNotEmpty, .invalidBucketState, .keyConflict:
+            case .bucketAlreadyExists, .bucketAlreadyOwned, .bucketNotEmpty, .invalidBucketState,
+                .keyConflict:
                 409
             case .missingContentLength: 411
             case .preconditionFailed: 412

@@ -5,6 +5,10 @@ package import Base
 package enum S3Limits {
     /// The request line and all headers.
     package static let headers = 16 << 10
+    package static let headerCount = 1_024
+    /// Everything in a POST form except the file.
+    package static let form = 64 << 10
+    package static let policy = 20 << 10
     package static let key = 1_024
     /// The names and values of all `x-amz-meta-` headers of an object.
     package static let userMetadata = 2 << 10
@@ -22,7 +26,12 @@ package enum S3Limits {
     package static let clockSkew = Interval.seconds(15 * 60)
     package static let urlLifetime = Interval.seconds(7 * 86_400)
     package static let uploadLifetime = Interval.seconds(7 * 86_400)
-    /// A client loses its connection if it makes no progress for this long.
+    /// A client loses its connection if it sends nothing for this long.
     package static let silence = Interval.seconds(20)
-    package static let connections = 1_024
+    /// The same if it reads nothing. A slow reader takes megabytes at once, and then pauses.
+    package static let readerPause = Interval.seconds(300)
+    /// The requests in progress with a signature, and as many without one.
+    package static let requests = 1_024
+    /// Beyond these, each new connection closes the one that has been idle for longest.
+    package static let connections = 3 * requests
 }

@@ -26,6 +26,9 @@ private func check(_ cases: String...) throws {
     @Test("Stalled clients block nobody", .enabled(if: Scenario.isFull))
     func stalls() throws { try check("refusals.stalled_clients", "refusals.many_connections") }
 
+    @Test("A thousand keys work, and anonymous clients leave room", .enabled(if: Scenario.isFull))
+    func crowds() throws { try check("access.many_keys:1000", "public.flood") }
+
     @Test("A Delta table, a key rotation and a full cell work", .enabled(if: Scenario.isFull))
     func operations() throws {
         try check("applications.delta", "commands.rotation", "commands.full_cell")
@@ -41,4 +44,7 @@ private func check(_ cases: String...) throws {
 @Suite(.serialized, .enabled(if: canRun, requirement)) struct S3ClientTests {
     @Test("The commands, boto3, awscli, rclone and restic work")
     func clients() throws { try check("commands", "clients") }
+
+    @Test("Public reading, POST forms and lifecycle rules work")
+    func web() throws { try check("public", "forms", "lifecycle") }
 }

@@ -55,6 +55,41 @@ extension VolumeCell {
 }
 
 @Suite struct PublicationTests {
+    @Test("Each change of the content raises the size or the content version (K43)")
+    func contentVersions() throws {
+        var volume = VolumeCell.current()
+        let file = volume.cell.create("a", in: volume.root, set: volume.cell.sets[0])
+        volume.cell.extend(file, to: 10)
+        volume.cell.succeeds(.setExtendedAttribute(file, name: tag, value: [1], flags: []))
+        volume.cell.extend(file, to: 20)
+        #expect(volume.tree.contentVersion(of: file) == 0)
+        #expect(try !volume.tree.attributes(of: file).flags.contains(.rewritten))
+        volume.cell.extend(file, to: 20)
+        #expect(try volume.tree.attributes(of: file).flags.contains(.rewritten))
+        volume.cell.succeeds(.truncate(file, size: 5))
+        #expect(volume.tree.contentVersion(of: file) == 2)
+        volume.cell.expectEqualTwins()
+    }
+
+    @Test("A removal can spare the directory of a key, and a publication can mark a directory")
+    func directoryConditions() throws {
+        var volume = VolumeCell.current()
+        let directory = volume.cell.create("d", in: volume.root, .directory)
+        volume.cell.succeeds(.operate(.allow(ClientKey(id: 7, name: "app", root: directory))))
+        var removal = Removal(NamePlace(volume.root, "d"), if: .any)
+        removal.sparesKeys = true
+        volume.cell.fails(.inUse, .remove(removal))
+        let seen = try volume.tree.attributes(of: directory).changed
+        let mark = Publication(
+            parent: volume.root, user: 0, group: 0, name: [UInt8](name: "d"),
+            condition: .unchanged(directory, changed: seen), attribute: tag, value: [1])
+        volume.cell.succeeds(.publish(Publishing(mark, file: nil)))
+        #expect(volume.cell.change(.publish(Publishing(mark, file: nil))) == .unmet)
+        #expect(try volume.tree.extendedAttribute(directory, tag) == [1])
+        volume.cell.succeeds(.operate(.revoke("app")))
+        volume.cell.succeeds(.remove(removal))
+    }
+
     @Test("A condition fails after any change of the inode, and for another inode")
     func conditions() throws {
         var volume = VolumeCell.current()

@@ -1,6 +1,7 @@
 """Objects as files: what gateways and a mount see of each other's changes."""
 
 import os
+import shutil
 from xml.etree import ElementTree
 
 from digests import checksum, etag
@@ -150,6 +151,33 @@ def rewrite_with_old_time(stage):
     read = s3("GET", bucket / "a", headers=enabled).ok()
     equal((read.body, read.headers.get("x-amz-checksum-crc32")), (b"bbb", None))
     refused(s3("PUT", bucket / "a", b"lost", headers={"if-match": etag(b"aaa")}), 412)
+
+
+@quick
+def descriptions_end_with_the_content(stage):
+    """Every rewrite changes the ETag, and ends the metadata that describes the content (G15)."""
+    bucket, s3 = stage.bucket(), stage.s3
+    described = {"x-amz-meta-mtime": "1", "content-encoding": "gzip"}
+    kept = {"content-type": "text/x-kept", "cache-control": "no-store"}
+    s3("PUT", bucket / "object", b"000", headers=described | kept).ok()
+    shutil.copy2(bucket.folder / "object", bucket.folder / "copy")
+    os.utime(bucket.folder / "object")
+    (bucket.folder / "file").write_bytes(b"000")
+    for key in "object", "copy", "file":
+        file, headers = bucket.folder / key, s3("HEAD", bucket / key).ok().headers
+        before, tags = file.stat(), [headers["etag"]]
+        assert key == "file" or headers.items() >= (described | {"etag": etag(b"000")}).items(), key
+        for mode in "r+b", "wb", "r+b":
+            with file.open(mode) as handle:
+                handle.write(b"%03d" % len(tags))
+            os.utime(file, ns=(before.st_atime_ns, before.st_mtime_ns))
+            headers = stage.other("HEAD", bucket / key).ok().headers
+            assert headers["etag"] not in tags and not headers.keys() & described, (key, headers)
+            assert key == "file" or headers.items() >= kept.items()
+            refused(s3("DELETE", bucket / key, headers={"if-match": tags[-1]}), 412)
+            tags.append(headers["etag"])
+        file.chmod(0o664)
+        equal(s3("HEAD", bucket / key).headers["etag"], tags[-1])
 
 
 @quick

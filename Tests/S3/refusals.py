@@ -2,13 +2,26 @@
 
 import os
 import random
+import resource
 import socket
 from contextlib import ExitStack, suppress
 from urllib.parse import quote
 
 from digests import checksum
 from s3_client import Client, Signer
-from stage import MIB, OWNER, UPLOADS, equal, eventually, martlet, noise, quick, refused, stopped
+from stage import (
+    MIB,
+    OWNER,
+    UPLOADS,
+    equal,
+    eventually,
+    martlet,
+    noise,
+    peak_memory,
+    quick,
+    refused,
+    stopped,
+)
 
 ATTRIBUTE = "user.martlet.s3"
 
@@ -120,8 +133,16 @@ def limits(stage):
     path, upload = bucket / "a", s3.create_upload(bucket / "a")
     with bucket.unchanged():
         # The gateway finds the fault in its first read, while the rest is still arriving.
-        for size in 17_000, 4 * MIB:
-            assert s3("PUT", path, b"x", headers={"x-filler": "f" * size}).status in (400, 431)
+        for size in 17_000, 200_000, 4 * MIB:
+            refused(s3("PUT", path, b"x", headers={"x-filler": "f" * size}), 400)
+        s3("HEAD", bucket.path, headers={f"x-{number}": "1" for number in range(500)}).ok()
+        latin = s3.signed("PUT", path).head()[:-2] + b"content-disposition: \xe9\r\n\r\n"
+        coded = s3.signed("PUT", path, headers={"transfer-encoding": "gzip, chunked"})
+        del coded.headers["content-length"]
+        for head, status in (latin, 400), (coded.head(), 501):
+            with s3.connect() as connection:
+                connection.send(head)
+                refused(connection.receive(), status)
         refused(s3("PUT", path, headers={"x-amz-meta-a": "m" * 2048}), 400, "MetadataTooLarge")
         refused(s3.send(s3.signed("PUT", path, (5 << 30) + 1)), 400, "EntityTooLarge")
         request = s3.signed("PUT", path)
@@ -170,7 +191,7 @@ def promises(stage):
             refused(s3("PUT", bucket / "a", b"x", headers=headers), 501, "NotImplemented")
             refused(s3("PUT", bucket / "b", headers=copy), 501, "NotImplemented")
             refused(s3("POST", bucket / "b", query={"uploads": ""}, headers=headers), 501)
-        for feature in "versioning", "policy", "lifecycle", "encryption", "object-lock", "website":
+        for feature in "versioning", "logging", "encryption", "object-lock", "website":
             refused(s3("PUT", bucket.path, b"<a/>", {feature: ""}), 501, "NotImplemented")
         for feature in "retention", "legal-hold", "renameObject":
             refused(s3("PUT", bucket / "a", b"<a/>", {feature: ""}), 501, "NotImplemented")
@@ -178,6 +199,76 @@ def promises(stage):
         locked = {"x-amz-bucket-object-lock-enabled": "true"}
         refused(s3("PUT", "/locked", headers=locked), 501, "NotImplemented")
         assert not (stage.files / "locked").exists()
+
+
+@quick
+def already_in_effect(stage):
+    bucket, s3 = stage.bucket(), stage.s3
+    for setting in "policy", "lifecycle", "encryption", "website", "publicAccessBlock":
+        s3("DELETE", bucket.path, query={setting: ""}).ok()
+        refused(s3("GET", bucket.path, query={setting: ""}), 404)
+    refused(s3("GET", bucket.path, query={"object-lock": ""}), 404)
+    for setting, text, on, off in [
+        ("versioning", "<VersioningConfiguration><Status>{}</Status>", "Enabled", "Suspended"),
+        ("publicAccessBlock", "<PublicAccessBlockConfiguration><A>{}</A>", "true", "false"),
+    ]:
+        document = text + "</" + text[1 : text.index(">") + 1]
+        refused(s3("PUT", bucket.path, document.format(on).encode(), {setting: ""}), 501)
+        s3("PUT", bucket.path, document.format(off).encode(), {setting: ""}).ok()
+    s3("PUT", bucket.path, headers={"x-amz-object-ownership": "BucketOwnerEnforced"}).ok()
+    s3("PUT", bucket / "d/x", headers={"x-amz-expected-bucket-owner": str(OWNER)}).ok()
+    refused(s3("DELETE", bucket / "d/x", headers={"x-amz-expected-bucket-owner": "7"}), 403)
+    s3("PUT", bucket / "d/", headers={"if-none-match": "*"}).ok()
+    refused(s3("PUT", bucket / "d/", headers={"if-none-match": "*"}), 412)
+    tag = s3("HEAD", bucket / "d/").headers["etag"]
+    refused(s3("DELETE", bucket / "d/", headers={"if-match": "W/" + tag}), 412)
+    s3("DELETE", bucket / "d/", headers={"if-match": tag}).ok()
+    equal(s3("HEAD", bucket / "d//x").status, 404)
+    s3("DELETE", bucket / "d//x").ok()
+    equal(s3.keys(bucket.path), ["d/x"])
+    far = stage.bucket(create=False)
+    region = b"<CreateBucketConfiguration><LocationConstraint>eu</LocationConstraint>"
+    s3("PUT", far.path, region := region + b"</CreateBucketConfiguration>").ok()
+    refused(s3("PUT", far.path, region), 409, "BucketAlreadyOwnedByYou")
+    regions = [s3("HEAD", each.path).headers["x-amz-bucket-region"] for each in (bucket, far)]
+    equal(regions, ["us-east-1", "eu"])
+
+
+@quick
+def lenient(stage):
+    bucket = stage.bucket()
+    headers = {
+        "x-amz-acl": "public-read",
+        "x-amz-storage-class": "REDUCED_REDUNDANCY",
+        "x-amz-website-redirect-location": "/b",
+    }
+    assert b"--lenient" in stage.s3("PUT", bucket / "a", headers=headers).body
+    with stage.gateway("--lenient") as gateway:
+        s3 = Client(gateway.port, stage.key)
+        s3("PUT", bucket / "/a", b"content", headers=headers).ok()
+        equal((s3.keys(bucket.path, {"prefix": "/"}), bucket.files()), (["a"], {"a": b"content"}))
+        refused(s3.send(s3.unsigned("GET", bucket / "a")), 403)
+        post_delete(s3, bucket, delete_document("/a")).ok()
+    equal(bucket.files(), {})
+
+
+@quick
+def parser_states(stage):
+    """The HTTP parser keeps what follows an upgrade, and the blanks within a header."""
+    bucket = stage.bucket()
+    stage.s3("PUT", bucket / "large", noise(8 * MIB)).ok()
+    with stage.gateway() as gateway:
+        s3 = Client(gateway.port, stage.key)
+        upgrade = s3.signed("GET", bucket / "large")
+        upgrade.headers |= {"connection": "Upgrade", "upgrade": "h2c"}
+        equal(s3.send(upgrade).ok().headers["connection"], "close")
+        before = peak_memory(gateway)
+        for head in upgrade.head(), b"CONNECT a:1 HTTP/1.1\r\n\r\n", b"GET / HTTP/1.1\r\na:":
+            with s3.connect() as connection, suppress(ConnectionError, TimeoutError):
+                # The gateway may also stop reading.
+                connection.socket.settimeout(1)
+                connection.send(head, *[b" " * MIB] * 64)
+        assert peak_memory(gateway) < before + 32 * MIB
 
 
 @quick
@@ -234,7 +325,10 @@ def missing_leader(stage):
 
 
 def stalled_clients(stage, count=200):
-    """Stalled heads, uploads and downloads block nobody, and the gateway ends them."""
+    """Stalled heads, uploads and downloads block nobody, and the gateway ends them.
+
+    A reader may pause for much longer than a sender.
+    """
     bucket, s3, piece = stage.bucket(), stage.s3, noise(MIB - 1)
     s3("PUT", bucket / "large", noise(64 * MIB)).ok()
     descriptors = f"/proc/{stage.gateways[0].process.pid}/fd"
@@ -248,22 +342,24 @@ def stalled_clients(stage, count=200):
         equal(s3.keys(bucket.path), ["large"])
         equal(len(s3("GET", bucket / "large").ok().body), 64 * MIB)
         refused(connections[0].receive(), 400, "RequestTimeout")
-        eventually("all are closed", lambda: len(os.listdir(descriptors)) <= before + 10)
-    with open(f"/proc/{stage.gateways[0].process.pid}/status") as status:
-        peak = next(int(line.split()[1]) for line in status if line.startswith("VmHWM"))
-    assert peak < 512 * 1024, f"the gateway has used {peak} KiB"
+
+        def remaining():
+            return len(os.listdir(descriptors)) - before
+
+        eventually("only the readers remain", lambda: remaining() <= count // 4 + 10)
+        equal(len(connections[3].receive().body), 64 * MIB)
+        eventually("all are closed", lambda: remaining() <= 10, limit=400)
+    assert peak_memory(stage.gateways[0]) < 512 * MIB
 
 
 def many_connections(stage):
-    """Beyond 1,024 connections, a client is turned away at once."""
+    """Beyond 1,024 requests, a client is turned away at once."""
+    resource.setrlimit(resource.RLIMIT_NOFILE, (8192, 8192))
     bucket, s3 = stage.bucket(), stage.s3
     with ExitStack() as stack:
-        served = 0
-        for _ in range(1100):
-            connection = stack.enter_context(s3.connect())
-            with suppress(ConnectionResetError):
-                status = connection.exchange(s3.signed("HEAD", bucket.path)).status
-                assert status in (200, 503), status
-                served += status == 200
-        assert 1000 <= served <= 1024, served
+        connections = [stack.enter_context(s3.connect()) for _ in range(1100)]
+        head = s3.signed("PUT", bucket.path, 1, {"tagging": ""}, {"expect": "100-continue"}).head()
+        for connection in connections:
+            connection.send(head)
+        equal(sorted(each.receive().status for each in connections), [100] * 1024 + [503] * 76)
     eventually("the gateway serves again", lambda: s3("HEAD", bucket.path).status == 200)

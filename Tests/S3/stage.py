@@ -46,8 +46,8 @@ def martlet(*words, **options):
     return run(PROGRAM, *words, **options)
 
 
-def eventually(what, holds):
-    end = time.monotonic() + PATIENCE
+def eventually(what, holds, limit=PATIENCE):
+    end = time.monotonic() + limit
     while not (result := holds()):
         assert time.monotonic() < end, f"timed out until {what}"
         time.sleep(0.02)
@@ -180,6 +180,26 @@ class Stage:
 
     def log_tails(self):
         return "".join(each.log.read_text(errors="replace")[-600:] for each in self.gateways)
+
+
+def anonymous(client, method, path, query=None, headers=None):
+    return client.send(client.unsigned(method, path, 0, query or {}, headers or {}))
+
+
+def open_bucket(client, bucket, prefix="", lists=True):
+    """Sets the policy of `mc anonymous set download`."""
+    arn, allow = f"arn:aws:s3:::{bucket.name}", {"Effect": "Allow", "Principal": {"AWS": ["*"]}}
+    statements = [allow | {"Action": ["s3:GetObject"], "Resource": [f"{arn}/{prefix}*"]}]
+    if lists:
+        condition = {"Condition": {"StringEquals": {"s3:prefix": [prefix]}}} if prefix else {}
+        statements.append(allow | {"Action": ["s3:ListBucket"], "Resource": [arn]} | condition)
+    document = json.dumps({"Version": "2012-10-17", "Statement": statements}).encode()
+    return client("PUT", bucket.path, document, {"policy": ""})
+
+
+def peak_memory(gateway):
+    status = Path(f"/proc/{gateway.process.pid}/status").read_text()
+    return int(re.search(r"VmHWM:\s*(\d+)", status)[1]) << 10
 
 
 def server_pids(prefix):

@@ -26,11 +26,15 @@ struct Example {
     static let scope = "20130524/us-east-1/s3/aws4_request"
     static let now = Timestamp(nanoseconds: 1_369_353_600_000_000_000)
     static let emptyHash = hash([])
+    static let key = scope.split(separator: "/").reduce("AWS4\(secret)".bytes) {
+        Digest(hmacOf: Array($1.utf8), key: $0).bytes
+    }
 
     var method: String
     var target: String
     var headers: [String: String]
     var now = Self.now
+    var isLenient = false
 
     init(_ method: String, _ target: String, _ headers: [String: String] = [:]) {
         (self.method, self.target) = (method, target)
@@ -41,9 +45,6 @@ struct Example {
 
     /// `kind` is empty for a request, and `-PAYLOAD` or `-TRAILER` within its body.
     static func signature(_ kind: String, _ lines: String...) -> String {
-        let key = scope.split(separator: "/").reduce("AWS4\(secret)".bytes) {
-            Digest(hmacOf: Array($1.utf8), key: $0).bytes
-        }
         let text = (["AWS4-HMAC-SHA256" + kind, time, scope] + lines).joined(separator: "\n")
         return Digest(hmacOf: text.bytes, key: key).bytes.hexadecimal
     }
@@ -77,8 +78,8 @@ struct Example {
         let request = try S3Request(
             method: method, target: target,
             headers: headers.map { HTTPField($0, $1) }.sorted { $0.name < $1.name },
-            domain: "s3.amazonaws.com")
-        let signature = try Signature(of: request, at: now)
+            domain: "s3.amazonaws.com", isLenient: isLenient)
+        guard let signature = try Signature(of: request, at: now) else { throw BucketPolicy.closed }
         guard signature.accessKey == Self.accessKey else { throw S3Error(.invalidAccessKey, "") }
         return try signature.verify(request, key: signature.signingKey(secret: Self.secret))
     }

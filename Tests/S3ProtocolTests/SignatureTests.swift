@@ -142,7 +142,7 @@ private let published = [
 
     @Test("An unknown subresource does not become the plain operation (G3)")
     func parameters() throws {
-        for target in ["/a?retention=", "/a?renameObject=x", "/?policy=", "/a?versionId=7"] {
+        for target in ["/a?retention=", "/a?renameObject=x", "/?analytics=", "/a?versionId=7"] {
             for method in ["PUT", "DELETE"] {
                 #expect(refusal { _ = try route(method, target) } == .notImplemented, "\(target)")
             }
@@ -150,6 +150,38 @@ private let published = [
         #expect(refusal { _ = try route("PUT", "/a?partNumber=1") } == .invalidArgument)
         #expect(try route("GET", "/a?nocache=17&versionId=null") == .getObject)
         #expect(try route("PUT", "/a?x-id=PutObject") == .putObject)
+    }
+
+    @Test("A lenient gateway accepts what has no effect, but no other promise")
+    func lenient() throws {
+        var put = Example("PUT", "///a", ["x-amz-acl": "public-read", "x-amz-storage-class": "X"])
+        put.isLenient = true
+        let signed = try put.signed().verify()
+        #expect(try S3Operation(signed) == .putObject && signed.request.address.key == "a".bytes)
+        let encrypted = try put.with("x-amz-server-side-encryption", "AES256").signed().verify()
+        #expect(refusal { _ = try S3Operation(encrypted) } == .notImplemented)
+        // This must not become DeleteBucket.
+        (put.method, put.target) = ("DELETE", "//")
+        #expect(try S3Operation(try put.signed().verify()) == .deleteObject)
+    }
+
+    @Test("In the source of a copy, a plus sign is a space")
+    func copySource() throws {
+        let copy = Example("PUT", "/a", ["x-amz-copy-source": "/b/a+b%2Bc"]).signed()
+        #expect(try copy.verify().request.copySource().key == "a b+c".bytes)
+    }
+
+    @Test("A target can be a whole URL, but only of the signed host")
+    func absoluteTarget() throws {
+        func address(_ target: String) throws -> ObjectAddress {
+            try S3Request(method: "GET", target: target, headers: [HTTPField("host", "h:9")])
+                .address
+        }
+        #expect(try address("HTTP://H:9/b/k?x=http://y/") == address("/b/k"))
+        #expect(try address("https://h:9") == address("/"))
+        for target in ["http://other:9/b/k", "ftp://h:9/b/k", "h:9", "*", "http:/h:9/b"] {
+            #expect(refusal { _ = try address(target) } == .invalidURI, "\(target)")
+        }
     }
 
     @Test("A path is decoded once, and no component can leave the bucket (G5)")

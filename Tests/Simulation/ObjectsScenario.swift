@@ -7,6 +7,7 @@
 //  pruning    a PUT survives the removal of its directory, and only implicit ones go (G8, G9)
 //  parts      a completed object has the listed parts, whatever is sent late (G10, G12, G13)
 //  upload     an upload is completed or aborted, never both, and leaves nothing behind
+//  expiry     a lifecycle rule removes no object that has replaced an expired one (G17)
 //  frozen     the objects of a snapshot never change
 //  space      once everything is removed, no set has a chunk
 
@@ -50,8 +51,11 @@ final class ObjectsScenario: GatewayScenario, Scenario, @unchecked Sendable {
         case .model:
             followModel()
             rewriteWithOldTime()
+            rewriteFileOfMount()
         case .churn:
             outliveDirectory()
+            expireBesideWriter()
+            putDirectoryOnce()
             churn()
         case .uploads: raceUploads()
         case .lateParts:
@@ -217,7 +221,70 @@ final class ObjectsScenario: GatewayScenario, Scenario, @unchecked Sendable {
         }
     }
 
+    /// No gateway has seen this content, so only its version tells the rewrites apart (K43).
+    private func rewriteFileOfMount() {
+        nonisolated(unsafe) var etags: Set<String?> = []
+        for _ in 0..<3 {
+            let bytes = content(length: 100)
+            perform(writer) { [self] program in
+                try program.put(9, bytes, in: root)
+                var changes = AttributeChanges()
+                (changes.modified, changes.mode) = (.at(.zero), 0o644)
+                let file = try program.files.lookup(root, Program.name(9)).inode
+                _ = try program.files.setAttributes(file, changes, size: nil)
+            }
+            perform(1) { etags.insert(try $0.get("file-9")?.info.etag) }
+        }
+        expect(etags.count == 3, "model", "three contents have \(etags.count) ETags")
+    }
+
     // MARK: Concurrent requests
+
+    /// The rule selects only the old object, which is smaller than the new one.
+    private func expireBesideWriter() {
+        let document = """
+            <LifecycleConfiguration><Rule><Status>Enabled</Status><Filter><ObjectSizeLessThan>2\
+            </ObjectSizeLessThan></Filter><Expiration><Date>1970-01-01T00:00:00Z</Date>\
+            </Expiration></Rule></LifecycleConfiguration>
+            """
+        let address = ObjectClient.address("e/expiring")
+        for _ in 0..<8 {
+            perform(0) { try $0.put("e/expiring", [1]) }
+            start(1) { try $0.put("e/expiring", [2, 2]) }
+            start(0) { [self] client in
+                client.program.pause(20_000)
+                let (rules, now) = (
+                    try LifecycleRules(document: Array(document.utf8)), client.program.files.now
+                )
+                reached.insert(
+                    try client.store.expire(address, by: rules, now: now) ? "expired" : "spared")
+            }
+            gateways.forEach(finish)
+            perform(0) { [self] in
+                expect(
+                    try $0.get("e/expiring")?.bytes == [2, 2], "expiry", "the new object is lost")
+            }
+        }
+        perform(0) { try $0.store.delete(address) }
+    }
+
+    /// The directory exists for its entry, but is no key yet.
+    private func putDirectoryOnce() {
+        perform(0) { try $0.put("m/entry", [1]) }
+        nonisolated(unsafe) var winners = 0
+        for index in 0..<2 {
+            start(index) { [self] client in
+                let absent = Preconditions(noneMatch: ["*"])
+                let code = try attempt(.preconditionFailed) { try client.put("m/", [], if: absent) }
+                if code == nil { winners += 1 }
+            }
+        }
+        gateways.forEach(finish)
+        expect(winners == 1, "winner", "\(winners) writes have created one directory's key")
+        perform(0) {
+            for key in ["m/", "m/entry"] { try $0.store.delete(ObjectClient.address(key)) }
+        }
+    }
 
     private func runConcurrently(mayKill: Bool) {
         if random.chance(3, of: 4) { beginFaults(for: .seconds(2)) }

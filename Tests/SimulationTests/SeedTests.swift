@@ -300,7 +300,7 @@ private func expectNoFailure(
     func objects() async throws {
         try await expectNoFailure(
             "objects", from: 0, count: 400, batch: 8,
-            probes: ["model", "condition-failed", "slot", "lateParts"],
+            probes: ["model", "condition-failed", "slot", "lateParts", "expired", "spared"],
             rare: ["aborted", "completed", "separate-part", "gateway-died", "bucket-kept"])
     }
 

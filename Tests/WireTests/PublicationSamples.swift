@@ -26,8 +26,8 @@ extension Samples {
         var removal = Removal(
             NamePlace(parent: name(), name: bytes()), if: condition(), by: remover(),
             keepsDeleted: flag())
-        removal.holders = list { $0.name() }
-        let owner = ClientKey.Owner(user: number(), group: number())
+        (removal.holders, removal.sparesKeys) = (list { $0.name() }, flag())
+        let owner = ClientKey.Owner(user: number(), group: number(), umask: flag() ? 0o22 : 0o77)
         return [
             .publish(request), .remove(removal), .volume(.cloneContent(end, into: name())),
             .operate(
@@ -43,7 +43,8 @@ extension Samples {
     }
 
     mutating func publicationReplies() -> [MetadataReply] {
-        let found = Description(attributes: attributes(), value: flag() ? bytes() : nil)
+        let found = Description(
+            attributes: attributes(), value: flag() ? bytes() : nil, contentVersion: flag() ? 1 : 0)
         let reply = DescribeReply(
             items: [nil, found], isComplete: flag(), layout: flag() ? layout() : nil)
         return [

@@ -8,8 +8,15 @@ package struct ClientKey: Hashable, Listed {
     package struct Owner: Hashable, Sendable {
         package var user: UInt32
         package var group: UInt32
+        /// For new files and directories. Another than the usual requires `Feature.keyUmasks`.
+        package var umask: UInt16
 
-        package init(user: UInt32, group: UInt32) { (self.user, self.group) = (user, group) }
+        package static let usualUmask: UInt16 = 0o022
+
+        package init(user: UInt32, group: UInt32, umask: UInt16 = usualUmask) {
+            (self.user, self.group, self.umask) = (user, group, umask)
+        }
+        package var hasUmask: Bool { umask != Self.usualUmask }
     }
 
     /// Random, never 0.
@@ -74,7 +81,7 @@ package struct ClientKey: Hashable, Listed {
     package static let nobody: UInt32 = 65_534
 
     /// The byte for `squashesRoot` and `managesVolumes`, which is a flag in all released formats.
-    /// If its highest bit is set, the owner follows.
+    /// Its two highest bits announce the owner and that owner's umask.
     private struct Access {
         enum Root: UInt8 {
             case root, nobody
@@ -84,17 +91,22 @@ package struct ClientKey: Hashable, Listed {
         let root: Root
         let owner: Owner?
 
-        private static let hasOwner: UInt8 = 0x80
+        private static let (hasOwner, hasUmask): (UInt8, UInt8) = (0x80, 0x40)
         static let coder = Coder<Self>(shape: .flag) { writer, access in
-            writer.write(access.root.rawValue | (access.owner == nil ? 0 : hasOwner))
-            if let owner = access.owner { writer.put(owner.user, owner.group) }
+            guard let owner = access.owner else { return writer.write(access.root.rawValue) }
+            writer.write(access.root.rawValue | hasOwner | (owner.hasUmask ? hasUmask : 0))
+            writer.put(owner.user, owner.group)
+            if owner.hasUmask { writer.write(owner.umask) }
         } read: { (reader) throws(DecodeError) in
             let bits = try reader.read(UInt8.self)
-            guard let root = Root(rawValue: bits & ~hasOwner) else {
+            let flags = bits & hasOwner == 0 ? 0 : hasOwner | hasUmask
+            guard let root = Root(rawValue: bits & ~flags) else {
                 throw .invalid(field: "access of a key", value: UInt64(bits))
             }
-            guard bits & hasOwner != 0 else { return Self(root: root, owner: nil) }
-            return try Self(root: root, owner: Owner(user: reader.get(), group: reader.get()))
+            guard flags != 0 else { return Self(root: root, owner: nil) }
+            var owner = try Owner(user: reader.get(), group: reader.get())
+            if bits & hasUmask != 0 { owner.umask = try reader.get() }
+            return Self(root: root, owner: owner)
         }
     }
     private var access: Access {

@@ -22,7 +22,7 @@ package enum Feature: Sendable {
     case concurrentConversions, successions, publications, keyOwners, fencedGrants
     // Protocol 8, log format 5.
     case hostFacts, logMarks, lostSets, orphanedChunks, keptIdentities, volumeNotes
-    case correctedDates, absentDisks
+    case correctedDates, absentDisks, contentVersions, keyUmasks, directoryConditions
 
     /// The log format that this release writes.
     package static let newestFormat: UInt16 = 5
@@ -44,7 +44,7 @@ package enum Feature: Sendable {
         case .leaderLease, .keptPages, .overlays, .snapshotListings, .footprints: 4
         case .concurrentConversions, .successions, .publications, .keyOwners, .fencedGrants: 4
         case .hostFacts, .logMarks, .lostSets, .orphanedChunks, .keptIdentities, .volumeNotes: 5
-        case .correctedDates, .absentDisks: 5
+        case .correctedDates, .absentDisks, .contentVersions, .keyUmasks, .directoryConditions: 5
         }
     }
 

@@ -149,6 +149,7 @@ extension Operation {
     package var format: UInt16 {
         switch self {
         case .configure, .rest, .mute: Feature.settings.format
+        case .allow(let key) where key.owner?.hasUmask == true: Feature.keyUmasks.format
         case .allow(let key) where key.owner != nil: Feature.keyOwners.format
         case .allow(let key) where key.managesVolumes: Feature.volumeKeys.format
         case .allow, .revoke: Feature.clientKeys.format

@@ -33,7 +33,8 @@ package struct InodeFlags: OptionSet, Hashable, Sendable {
     package static let linkable = InodeFlags(rawValue: 16)
     /// The file has the content with which it was published (K37).
     package static let published = InodeFlags(rawValue: 32)
-    /// The file was written or truncated after its publication, whatever its mtime says.
+    /// The content has changed since its publication or a user's extended attribute described it,
+    /// whatever the mtime says (K43).
     package static let rewritten = InodeFlags(rawValue: 64)
     /// Those that users set.
     package static let settable: InodeFlags = [.immutable, .appendOnly]

@@ -107,7 +107,7 @@ package struct Publication: Hashable, Coded {
 package struct Publishing: Hashable, Coded {
     package var publication: Publication
     /// The file, and the end of its acknowledged writes that no `extend` has reported; 0 if there
-    /// are none. Nil creates only the directories.
+    /// are none. Nil creates only the directories, or marks one.
     package var file: FileEnd?
     /// As in `Change.extend`.
     package var numbers: [SetNumber]
@@ -118,6 +118,10 @@ package struct Publishing: Hashable, Coded {
     package init(_ publication: Publication, file: FileEnd?, numbers: [SetNumber] = []) {
         (self.publication, self.file, self.numbers) = (publication, file, numbers)
     }
+
+    /// Whether the change only sets the attribute of the existing directory `publication.name`.
+    /// Requires `Feature.directoryConditions`.
+    package var marksDirectory: Bool { file == nil && publication.directories.isEmpty }
 
     package func encode(into writer: inout ByteWriter) {
         writer.put(publication, file, numbers, holders, stagedHolders)
@@ -137,6 +141,9 @@ package struct Removal: Hashable, Coded {
     package var remover: Remover?
     /// If false, no deleted file is kept for a directory or a `TemporaryKind.scratch`.
     package var keepsDeleted: Bool
+    /// The removal of a client key's directory fails with `inUse`. Requires
+    /// `Feature.directoryConditions`.
+    package var sparesKeys = false
     /// The sessions that may have the file open. The leader adds them.
     package var holders: [SessionID] = []
 
@@ -149,10 +156,14 @@ package struct Removal: Hashable, Coded {
     }
 
     package func encode(into writer: inout ByteWriter) {
-        writer.put(place, condition, remover, keepsDeleted, holders)
+        let flags: UInt8 = (keepsDeleted ? 1 : 0) | (sparesKeys ? 2 : 0)
+        writer.put(place, condition, remover, flags, holders)
     }
     package init(from reader: inout ByteReader) throws(DecodeError) {
-        try self.init(reader.get(), if: reader.get(), by: reader.get(), keepsDeleted: reader.get())
+        try self.init(reader.get(), if: reader.get(), by: reader.get())
+        let flags = try reader.read(UInt8.self)
+        guard flags < 4 else { throw .invalid(field: "flags of a removal", value: UInt64(flags)) }
+        (keepsDeleted, sparesKeys) = (flags & 1 != 0, flags & 2 != 0)
         holders = try reader.get(atMost: Limits.sessions)
     }
 }

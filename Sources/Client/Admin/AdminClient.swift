@@ -122,6 +122,17 @@ package struct AdminClient: Sendable {
         return found?.first { $0.name == name }
     }
 
+    /// The live key with this number.
+    package func key(_ id: UInt64, _ cancellation: Cancellation? = nil) throws(FileError)
+        -> ClientKey?
+    {
+        guard let reply = try queryIfAvailable(.key(id), cancellation) else {
+            return try keys(cancellation).first { $0.id == id }
+        }
+        guard case .keys(let found) = reply else { throw .io }
+        return found.first
+    }
+
     /// The requests of the cell key and of each client key; nil under an older leader.
     package func keyUse(_ cancellation: Cancellation? = nil) throws(FileError) -> [KeyUse]? {
         var all: [KeyUse] = []

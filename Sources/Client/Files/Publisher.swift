@@ -27,8 +27,9 @@ package struct Publisher: Sendable {
 
     /// Makes a file's writes durable, and then commits its size, mtime, extended attribute and name
     /// in one change. The caller must not write to the file meanwhile. Without a file, the change
-    /// creates only the directories, and the result is the innermost one. With `lockedBy`, it takes
-    /// effect only while that handle has its client.locks.
+    /// creates only the directories, and the result is the innermost one. Without directories too,
+    /// it sets the attribute of the directory that has the name. With `lockedBy`, it takes effect
+    /// only while that handle has its locks.
     ///
     /// A refused publication can be repeated. Errors: exists or stale (the condition), isDirectory,
     /// notFound (the parent or the staged name), crossDevice, quota, notPermitted, and any loss of
@@ -93,18 +94,19 @@ package struct Publisher: Sendable {
     }
 
     /// Removes a file or an empty directory if the condition holds. Errors: stale (the condition),
-    /// notFound, notEmpty, inUse (a volume).
+    /// notFound, notEmpty, inUse (a volume, or with `sparesKeys` a client key's directory).
     package func remove(
         _ parent: InodeID, _ name: [UInt8], if condition: NameCondition, by remover: Remover? = nil,
-        keepsDeleted: Bool = true, _ cancellation: Cancellation? = nil
+        keepsDeleted: Bool = true, sparesKeys: Bool = false, _ cancellation: Cancellation? = nil
     ) throws(FileError) {
-        let removal = Removal(
+        let deadline = client.deadline(cancellation)
+        var removal = Removal(
             NamePlace(parent: parent, name: name), if: condition, by: remover,
             keepsDeleted: keepsDeleted)
-        guard case .done = try submit(.remove(removal), in: nil, client.deadline(cancellation))
-        else {
-            throw .io
+        if sparesKeys {
+            removal.sparesKeys = try client.masters.supports(.directoryConditions, deadline)
         }
+        guard case .done = try submit(.remove(removal), in: nil, deadline) else { throw .io }
     }
 
     /// Gives an empty nameless file the content that `source` had when it was opened, without

@@ -279,9 +279,14 @@ package final class MasterSession: Sendable {
     package func recordable(_ remover: Remover?, _ deadline: Deadline) throws(FileError) -> Remover?
     {
         guard remover != nil else { return nil }
+        return try supports(.deletedOrigins, deadline) ? remover : nil
+    }
+
+    /// Whether all masters have a feature.
+    package func supports(_ feature: Feature, _ deadline: Deadline) throws(FileError) -> Bool {
         let session = try session(deadline)
         if !session.hasAskedFormat { try learnFormat(session, deadline) }
-        return session.supports(format: Feature.deletedOrigins.format) ? remover : nil
+        return session.supports(format: feature.format)
     }
 
     /// Updates the membership, so that the client can follow a replacement of all masters (M17).

@@ -69,7 +69,7 @@ extension FileTree {
             return .outdated(attributes(slot), layout(slot, first: 0, count: 0))
         }
         closeEnd(of: file.inode)
-        inodes[slot].noteContentChange()
+        noteContentChange(slot, isGrowth: file.end > inodes[slot].size)
         if file.isSparse { inodes[slot].flags.insert(.sparse) }
         // Writers' clocks may lag behind each other, so the latest write counts; but a write
         // replaces a time that someone set in the future.
@@ -93,6 +93,35 @@ extension FileTree {
         if isReplaced { inodes[slot].modified = new }
         noteWrite(slot, at: new)
         return .done(attributes(slot))
+    }
+
+    /// Voids what describes the content of a file (K43). A program that copies a file sets its
+    /// extended attributes last, so only the growth of a file that was not published spares them.
+    mutating func noteContentChange(_ slot: Int, isGrowth: Bool) {
+        var isDescribed = inodes[slot].flags.contains(.published)
+        if !isGrowth, raiseContentVersion(slot), !inodes[slot].flags.contains(.rewritten) {
+            isDescribed =
+                isDescribed
+                || xattrs[inodes.id(slot)].contains { $0.name.starts(with: "user.".utf8) }
+        }
+        guard isDescribed else { return }
+        inodes[slot].flags = inodes[slot].flags.subtracting(.published).union(.rewritten)
+    }
+
+    /// Returns false if this tree keeps no versions.
+    @discardableResult mutating func raiseContentVersion(_ slot: Int) -> Bool {
+        guard !inodes.isPartial, context.format >= Feature.contentVersions.format else {
+            return false
+        }
+        inodes[slot].contentVersion &+= 1
+        return true
+    }
+
+    package func contentVersion(of inode: InodeID) -> UInt32 {
+        let record =
+            inode.isHistorical
+            ? try? source(inode).version.record : inodes.find(inode).map { inodes[$0] }
+        return record?.contentVersion ?? 0
     }
 
     mutating func setSize(_ slot: Int, _ size: UInt64) {

@@ -9,7 +9,7 @@
 
 import Base
 
-/// One inode: 88 bytes.
+/// One inode: 96 bytes.
 struct InodeRecord: Sendable {
     var generation: UInt32
     /// Nil if the slot is free. `size` is then the next free slot, or 0.
@@ -37,17 +37,21 @@ struct InodeRecord: Sendable {
     var volume = VolumeID.none
     /// The directory that contains a non-directory with one link (see `HomeTable`).
     var home: UInt64 = 0
+    /// File: the number of changes of its content that did not make it longer. Two contents of a
+    /// file never have the same size and version (K43).
+    var contentVersion: UInt32 = 0
 }
 
 extension InodeRecord {
     /// The checkpoint encoding. `kind` holds the kind in its lowest three bits, the flags
-    /// `published`, `rewritten` and `linkable`, and whether a birth time follows. `mode` holds four
-    /// flags above the twelve mode bits.
+    /// `published`, `rewritten` and `linkable`, and whether a birth time and a content version
+    /// follow. `mode` holds four flags above the twelve mode bits.
     var coded: (kind: UInt8, mode: UInt16) {
         let isLinkable: UInt8 = flags.contains(.linkable) ? 0x40 : 0
         let publication: UInt8 = (flags.rawValue & 0x60) >> 2
+        let following: UInt8 = (born == .zero ? 0 : 0x80) | (contentVersion == 0 ? 0 : 0x20)
         return (
-            (kind?.rawValue ?? 0) | publication | isLinkable | (born == .zero ? 0 : 0x80),
+            (kind?.rawValue ?? 0) | publication | isLinkable | following,
             mode | UInt16(flags.rawValue & 0xF) << 12
         )
     }
@@ -55,13 +59,10 @@ extension InodeRecord {
     init?(generation: UInt32, kind code: UInt8, mode: UInt16) {
         self.init(generation: generation)
         kind = FileKind(rawValue: code & 7)
-        guard code & 0x20 == 0, kind != nil || code == 0 else { return nil }
+        guard code & 0x20 == 0 || kind == .file, kind != nil || code == 0 else { return nil }
         self.mode = mode & 0o7777
         flags = InodeFlags(rawValue: UInt8(mode >> 12) | (code & 0x40 == 0 ? 0 : 0x10))
         flags.formUnion(InodeFlags(rawValue: (code & 0x18) << 2))
-    }
-    mutating func noteContentChange() {
-        if flags.contains(.published) { flags = flags.subtracting(.published).union(.rewritten) }
     }
     /// The set of a file's first chunk.
     var firstSet: SetID? { kind == .file && place != 0 ? SetID(rawValue: place) : nil }
@@ -98,6 +99,7 @@ extension InodeRecord: Coded {
         writer.write(modified)
         writer.write(changed)
         if born != .zero { writer.write(born) }
+        if contentVersion != 0 { writer.write(contentVersion) }
     }
     init(from reader: inout ByteReader) throws(DecodeError) {
         let code = try reader.read(UInt8.self)
@@ -115,6 +117,7 @@ extension InodeRecord: Coded {
         modified = try reader.readTimestamp()
         changed = try reader.readTimestamp()
         if code & 0x80 != 0 { born = try reader.readTimestamp() }
+        if code & 0x20 != 0 { contentVersion = try reader.read() }
         guard kind != .file || size <= Limits.fileSize else {
             throw .invalid(field: "size of a file", value: size)
         }

@@ -48,7 +48,7 @@ extension FileTree {
 
     /// Updates mtime and ctime.
     mutating func touch(_ slot: Int) {
-        inodes[slot].noteContentChange()
+        if inodes[slot].kind == .file { noteContentChange(slot, isGrowth: false) }
         inodes[slot].modified =
             isDatedAhead(slot) ? context.time : context.time(after: inodes[slot].modified)
         noteChange(slot)

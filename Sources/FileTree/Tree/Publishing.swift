@@ -15,6 +15,7 @@ extension FileTree {
         guard context.format >= Feature.publications.format else { throw .notSupported }
         let new = request.publication
         let first = try directorySlot(new.parent)
+        if request.marksDirectory { return try mark(new, in: first) }
         guard let file = request.file else {
             guard find(new.place.name, in: first) == nil else { throw .exists }
             let innermost = try createDirectories(of: new, by: session)
@@ -52,6 +53,15 @@ extension FileTree {
             dropLink(entry, from: directory, request.stagedHolders)
         }
         return .opened(attributes(slot), layout(slot, first: 0, count: 0))
+    }
+
+    private mutating func mark(_ new: Publication, in parent: Int) throws(FileError) -> Outcome {
+        guard context.format >= Feature.directoryConditions.format else { throw .invalid }
+        guard let entry = find(new.name, in: parent) else { throw .notFound }
+        guard try holds(new.condition, for: entry) else { return .unmet }
+        guard inodes[known(entry)].kind == .directory else { throw .notDirectory }
+        _ = try setExtendedAttribute(entry.inode, new.attribute, new.value, [])
+        return .entry(attributes(known(entry)))
     }
 
     private func plan(_ new: Publication, of file: InodeID, in parent: Int, by session: SessionID)
@@ -175,8 +185,10 @@ extension Publishing {
         if let file {
             guard max(new.size, file.end) <= Limits.fileSize else { return .tooLarge }
             names += [new.name] + (new.staged.map { [$0.name] } ?? [])
-        } else if names.isEmpty || new.staged != nil {
+        } else if new.staged != nil || marksDirectory && new.name.isEmpty {
             return .invalid
+        } else if marksDirectory {
+            names = [new.name]
         }
         return attributeNameFault(new.attribute) ?? names.lazy.compactMap(nameFault).first
     }

@@ -65,6 +65,8 @@ extension FileTree {
             return old.kind != .directory && !old.rightsWithoutRoot.contains(.write)
         }
         switch change {
+        case .publish(let request) where request.marksDirectory:
+            return named(by: change).contains { !allows(.write, $0) }
         case .publish(let request):
             let new = request.publication
             return change.places.contains { isSticky($0.parent, $0.name) }

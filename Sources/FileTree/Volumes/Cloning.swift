@@ -3,13 +3,13 @@
 import Base
 
 extension FileTree {
-    private struct Source {
+    struct Source {
         var snapshot: BarrierNumber
         var version: InodeVersion
     }
 
     private func source(of item: CloneItem) throws(FileError) -> Source { try source(item.source) }
-    private func source(_ inode: InodeID) throws(FileError) -> Source {
+    func source(_ inode: InodeID) throws(FileError) -> Source {
         guard inode.isHistorical,
             case .object(let view, let version) = try HistoricalInode(inode, in: self)
         else { throw .invalid }
@@ -118,7 +118,10 @@ extension FileTree {
             thaw(try self.slot(old.inode))
         }
         guard let row = history.content(of: old.inode, in: source.snapshot) else { throw .io }
-        if !isNew { _ = try discardContent(slot, from: 0) }
+        if !isNew {
+            _ = try discardContent(slot, from: 0)
+            raiseContentVersion(slot)
+        }
         share(old.record, of: old.inode, through: row.key.through, with: slot)
     }
 

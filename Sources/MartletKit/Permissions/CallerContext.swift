@@ -5,7 +5,7 @@
 
 package import Base
 package import Client
-import FileTree
+package import FileTree
 
 /// A file system, and the user for whom it is used.
 package struct CallerContext: Sendable {
@@ -29,8 +29,7 @@ package struct CallerContext: Sendable {
     package func require(_ wanted: Rights, on object: Attributes) throws(FileError) {
         if credentials.isPrivileged { return }
         let entries = object.user == credentials.user ? nil : try fileSystem.accessList(of: object)
-        guard object.allows(wanted, to: credentials.user, entries, isMember: credentials.isMember)
-        else { throw .accessDenied }
+        guard credentials.have(wanted, on: object, entries) else { throw .accessDenied }
     }
 
     /// Checks that a name may be added to a directory, or that its `existing` object may be removed
@@ -73,5 +72,14 @@ package struct CallerContext: Sendable {
         try fileSystem.resolve(path, followLast: followLast) { (directory) throws(FileError) in
             try require(.search, on: directory)
         }
+    }
+}
+
+extension Credentials {
+    /// `entries` are the object's access ACL. They do not matter for its owner.
+    package func have(_ wanted: Rights, on object: Attributes, _ entries: [AccessList.Entry]?)
+        -> Bool
+    {
+        isPrivileged || object.allows(wanted, to: user, entries, isMember: isMember)
     }
 }

@@ -174,6 +174,9 @@ extension Leader {
         defer { if !isOpened { sharing.cancelOpen(queued) } }
         do throws(FileError) {
             var reply = try context.metadata.describe(request, with: key, by: session)
+            if context.isOlder(queued.address.peer, than: .contentVersions) {
+                for index in reply.items.indices { reply.items[index]?.contentVersion = 0 }
+            }
             let inodes = [request.directory] + reply.items.compactMap { $0?.attributes.inode }
             if let conflict = sharing.recallConflicts(over: inodes, for: session, context)
                 ?? permits.ledger.conflict(reading: inodes, context)

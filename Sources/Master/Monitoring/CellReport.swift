@@ -68,6 +68,7 @@ package struct CellReport {
         case .clients(let last):
             .clients(metadata.clients(after: last).map { detail(of: $0.session, $0.label) })
         case .expiredKeys: .expiredKeys(metadata.keys.expiredKeys.suffix(ClientKey.bound))
+        case .key(let id): .keys(metadata.keys.key(id).map { [$0] } ?? [])
         case .keys(let wanted):
             .keys(
                 metadata.keys.page(

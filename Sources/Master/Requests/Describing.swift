@@ -70,6 +70,7 @@ extension MasterState {
         let isHidden = key?.squashesRoot == true && Self.isPrivate(name, of: inode)
         return Description(
             attributes: inode,
-            value: isHidden ? nil : try? tree.extendedAttribute(inode.inode, name))
+            value: isHidden ? nil : try? tree.extendedAttribute(inode.inode, name),
+            contentVersion: tree.contentVersion(of: inode.inode))
     }
 }

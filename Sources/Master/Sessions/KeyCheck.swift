@@ -135,18 +135,23 @@ enum KeyCheck {
     }
 
     /// A release without `Feature.volumeKeys` can decode neither that right nor an owner. It gets
-    /// such a key as an ordinary one.
+    /// such a key as an ordinary one. So does a gateway that would not apply the key's umask.
     static func downgrade(_ reply: inout MetadataReply, for peer: Peer, _ context: MasterContext) {
-        func ordinary(_ key: ClientKey) -> ClientKey {
-            var key = key
-            (key.managesVolumes, key.owner) = (false, nil)
-            return key
+        func known(_ keys: [ClientKey]) -> [ClientKey] {
+            guard context.isOlder(peer, than: .keyUmasks) else { return keys }
+            return keys.map { key in
+                var key = key
+                if key.owner?.hasUmask == true { key.owner = nil }
+                if context.isOlder(peer, than: .volumeKeys) {
+                    (key.managesVolumes, key.owner) = (false, nil)
+                }
+                return key
+            }
         }
         switch reply {
-        case .keys(let keys) where context.isOlder(peer, than: .volumeKeys):
-            reply = .keys(keys.map(ordinary))
-        case .cell(.expiredKeys(let keys)) where context.isOlder(peer, than: .volumeKeys):
-            reply = .cell(.expiredKeys(keys.map(ordinary)))
+        case .keys(let keys): reply = .keys(known(keys))
+        case .cell(.keys(let keys)): reply = .cell(.keys(known(keys)))
+        case .cell(.expiredKeys(let keys)): reply = .cell(.expiredKeys(known(keys)))
         default: break
         }
     }

@@ -53,6 +53,12 @@ struct VolumeScheduler: Sendable {
         case .publish where !context.isEnabled(.publications),
             .remove where !context.isEnabled(.publications):
             return .refuse(.failed(.notSupported))
+        case .publish(let request)
+        where request.marksDirectory && !context.isEnabled(.directoryConditions):
+            return .refuse(.failed(.notSupported))
+        case .remove(let removal)
+        where removal.sparesKeys && !context.isEnabled(.directoryConditions):
+            return .refuse(.failed(.notSupported))
         default: break
         }
         guard case .volume(let change) = queued.change else {

@@ -9,8 +9,8 @@
 // Invariants:
 //  1. `restricted` contains exactly the live sessions that were opened with a key of this table.
 //  2. An expired key is not in `keys`, so it grants nothing until an operator renews it.
-//  3. Only `insert` and `erase` change the number, name or deadline of a live key. They keep the
-//     indexes equal to `keys`.
+//  3. Only `insert` and `erase` change the number, name, directory or deadline of a live key.
+//     They keep the indexes equal to `keys`.
 
 package import Base
 import FileTree
@@ -61,6 +61,8 @@ package struct KeyTable: Sendable {
     private var expiredNames = OrderedTable<Named<ClientKey>>()
     private var deadlines = OrderedTable<KeyDeadline>()
     private var tokenCount = 0
+    /// The number of live keys for each directory.
+    private var roots: [InodeID: Int] = [:]
 
     /// All live keys and tokens.
     package var all: [ClientKey] { Array(keys) }
@@ -70,6 +72,7 @@ package struct KeyTable: Sendable {
     package var clientKeyCount: Int { keys.count - tokenCount }
     package func key(_ keyID: UInt64) -> ClientKey? { keys[keyID] }
     package func key(named name: String) -> ClientKey? { names[name].flatMap { keys[$0.value] } }
+    func hasKey(for directory: InodeID) -> Bool { roots[directory] != nil }
     var hasDeadlines: Bool { !deadlines.isEmpty }
 
     /// Live or expired keys in the order of their names.
@@ -93,8 +96,9 @@ package struct KeyTable: Sendable {
     private mutating func insert(_ key: ClientKey) {
         if let old = keys[key.id] {
             deadlines.remove(KeyDeadline(old))
-        } else if key.isToken {
-            tokenCount += 1
+        } else {
+            if key.isToken { tokenCount += 1 }
+            roots[key.root, default: 0] += 1
         }
         keys.insert(key)
         list.insert(key.id)
@@ -109,6 +113,7 @@ package struct KeyTable: Sendable {
         names.remove(key.name)
         deadlines.remove(KeyDeadline(key))
         if key.isToken { tokenCount -= 1 }
+        roots[key.root] = roots[key.root].flatMap { $0 > 1 ? $0 - 1 : nil }
         return true
     }
 
@@ -163,7 +168,7 @@ package struct KeyTable: Sendable {
             !key.managesVolumes
                 || format >= Feature.volumeKeys.format && !key.isReadOnly && !key.isToken,
             key.owner == nil || format >= Feature.keyOwners.format && !key.isToken,
-            !key.hasEnded(at: time)
+            key.owner?.umask ?? 0 <= 0o777, !key.hasEnded(at: time)
         else { throw Refusal(.badSetting, 0) }
         guard !keys.contains(key.id), !names.contains(key.name) else {
             throw Refusal(.usedName, 0)

@@ -107,6 +107,11 @@ extension MasterState {
     private mutating func removeNames(
         _ change: Change, by session: SessionID, _ context: ChangeContext
     ) throws(FileError) -> Outcome {
+        if case .remove(let removal) = change, removal.sparesKeys,
+            tree.child(removal.place.parent, removal.place.name).map(keys.hasKey(for:)) == true
+        {
+            throw .inUse
+        }
         var kept: [(file: InodeID, holders: [SessionID])] = []
         let restricted = change.mappingHolders { place, holders in
             guard !holders.isEmpty else { return [] }

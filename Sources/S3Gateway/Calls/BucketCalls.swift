@@ -1,17 +1,20 @@
-// The operations on buckets, and the fixed answers about features that are off.
+// The operations on buckets and their settings.
 
 import Base
 import MartletKit
 import S3Protocol
 
 extension S3Call {
+    private static let region = "us-east-1"
+
     func listBuckets() throws -> S3Response {
         let limit = try request.number("max-buckets") ?? .max
         guard limit > 0 else { throw S3Error(.invalidArgument, "max-buckets must be positive.") }
         var page = ListingPage<Timestamp>(
             prefix: request.parameter("prefix") ?? [], marker: try continuation() ?? [],
             limit: limit)
-        for (name, bucket) in try store.buckets() {
+        for (name, directory) in try store.buckets() {
+            let bucket = directory.attributes
             page.add(name, bucket.born == .zero ? bucket.modified : bucket.born)
         }
         return S3Response(document: "ListAllMyBucketsResult") { xml in
@@ -42,14 +45,28 @@ extension S3Call {
         guard location.count <= StoredRecord.locationLength else {
             throw S3Error(.invalidArgument, "The name of a region is limited to 64 bytes.")
         }
-        try store.createBucket(bucket, location: String(utf8: location))
+        let region = String(utf8: location)
+        // Amazon S3 accepts the repetition only in its first region.
+        guard
+            try store.createBucket(bucket, location: region) || ["", Self.region].contains(region)
+        else { throw S3Error(.bucketAlreadyOwned, "The bucket exists already, and is yours.") }
         let path = String(utf8: bucket.percentEncoded(keepingSlash: false))
         return S3Response(headers: [HTTPField("location", "/" + path)])
     }
 
+    private func region(of bucket: Description) -> String {
+        if case .bucket(let location)? = StoredRecord(bucket.value) {
+            location
+        } else {
+            Self.region
+        }
+    }
+
     func headBucket() throws -> S3Response {
-        try store.caller.require(.search, on: try store.bucket(bucket).attributes)
-        return S3Response()
+        let found = try store.bucket(bucket)
+        try store.requireOfBucket(.search, found.attributes)
+        let header = HTTPField("x-amz-bucket-region", region(of: found))
+        return S3Response(headers: header.isValid ? [header] : [])
     }
 
     func deleteBucket() throws -> S3Response {
@@ -58,9 +75,9 @@ extension S3Call {
     }
 
     func bucketLocation() throws -> S3Response {
-        let record = StoredRecord(try store.bucket(bucket).value)
+        let location = region(of: try store.bucket(bucket))
         return S3Response(document: "LocationConstraint") { xml in
-            if case .bucket(let location)? = record, location != "us-east-1" { xml.write(location) }
+            if location != Self.region { xml.write(location) }
         }
     }
 
@@ -95,52 +112,26 @@ extension S3Call {
         return .noContent
     }
 
-    func versioning() throws -> S3Response {
-        _ = try store.bucket(bucket)
-        return S3Response(document: "VersioningConfiguration") { _ in }
+    func bucketLifecycle() throws -> S3Response {
+        guard let document = try store.document(.lifecycle, of: bucket),
+            let rules = LifecycleRules(stored: document, of: bucket)
+        else { throw S3Error(.noSuchLifecycle, "The bucket has no lifecycle configuration.") }
+        return rules.response
     }
 
-    func absent(_ code: S3Error.Code, _ subject: String) throws -> Step {
-        _ = try store.bucket(bucket)
-        throw S3Error(code, "The bucket has no \(subject); the gateway does not support one.")
+    func setBucketLifecycle(_ document: [UInt8]?) throws -> S3Response {
+        let stored = try document.map { try LifecycleRules(document: $0).stored(for: bucket) }
+        try store.setDocument(.lifecycle, of: bucket, to: stored)
+        lifecycle.note(stored, of: bucket)
+        return stored == nil ? .noContent : S3Response()
     }
 
-    private func owner() throws -> UInt32 {
-        try
-            (address.key.isEmpty
-            ? store.bucket(bucket).attributes : store.info(of: address).attributes)
-            .user
-    }
-
-    /// The ACL of S3 is always `private`. Modes and POSIX ACLs decide who has access.
-    func accessList() throws -> S3Response {
-        let owner = try owner()
-        let type =
-            "xmlns:xsi=\"http://www.w3.org/2001/XMLSchema-instance\" xsi:type=\"CanonicalUser\""
-        return S3Response(document: "AccessControlPolicy") { xml in
-            xml.add("Owner", user: owner)
-            xml.element("AccessControlList") { xml in
-                xml.element("Grant") { xml in
-                    xml.element("Grantee", attributes: type) { $0.addIdentity(of: owner) }
-                    xml.add("Permission", "FULL_CONTROL")
-                }
-            }
+    func fixedSetting(_ document: [UInt8]) throws -> S3Response {
+        if request.method == "GET" {
+            _ = try store.bucket(bucket)
+        } else {
+            _ = try store.configurableBucket(bucket)
         }
-    }
-
-    /// Accepts only the ACL that is in effect. Routing has checked the header's value.
-    func keepAccessList(_ document: [UInt8]) throws -> S3Response {
-        _ = try owner()
-        guard document.isEmpty, request["x-amz-acl"] != nil else {
-            throw S3Error.unsupported("An ACL other than the canned `private`")
-        }
-        return S3Response()
-    }
-}
-
-extension ObjectStore {
-    /// Rules that a mount has made invalid count as absent.
-    func rules(of bucket: [UInt8]) throws -> CORSRules? {
-        try document(.cors, of: bucket).flatMap { try? CORSRules(document: $0) }
+        return try FixedSetting.respond(to: request, document: document)
     }
 }

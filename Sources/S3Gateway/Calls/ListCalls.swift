@@ -10,7 +10,7 @@ private struct ListOptions {
     private let isEncoded: Bool
 
     init(_ request: S3Request, limit name: String = "max-keys") throws(S3Error) {
-        prefix = request.parameter("prefix") ?? []
+        prefix = request.listedPrefix
         delimiter = request.parameter("delimiter") ?? []
         limit = min(try request.number(name) ?? S3Limits.page, S3Limits.page)
         let encoding = request.text("encoding-type") ?? ""
@@ -85,7 +85,7 @@ extension S3Call {
             xml.add("Name", bucket)
             xml.add("Marker", options.encoded(marker ?? []))
             if page.isTruncated { xml.add("NextMarker", options.encoded(page.last)) }
-            options.write(page, as: "Contents", to: &xml)
+            options.write(page, as: "Contents", withOwners: !store.isAnonymous, to: &xml)
             // Clients do not decode the prefix of this version, as Amazon S3 does not encode it.
             options.write(page, to: &xml, encodesPrefix: !options.prefix.allSatisfy(\.isXMLText))
         }
@@ -103,7 +103,8 @@ extension S3Call {
             xml.add("StartAfter", options.encoded(start))
             xml.add("ContinuationToken", request.parameter("continuation-token"))
             if page.isTruncated { xml.add("NextContinuationToken", page.last?.base64) }
-            let withOwners = request.text("fetch-owner")?.lowercased() == "true"
+            let withOwners =
+                request.text("fetch-owner")?.lowercased() == "true" && !store.isAnonymous
             options.write(page, as: "Contents", withOwners: withOwners, to: &xml)
             options.write(page, to: &xml)
         }

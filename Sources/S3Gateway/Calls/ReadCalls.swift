@@ -36,9 +36,9 @@ extension S3Call {
             response.headers += stored.filter { ["cache-control", "expires"].contains($0.name) }
             return (response, 0..<0)
         }
-        response.headers += stored
+        response.headers += stored + expiration(of: object)
         response.headers.append(HTTPField("accept-ranges", "bytes"))
-        if case let count = object.metadata.tags.tags.count, count > 0 {
+        if case let count = object.metadata.tags.tags.count, count > 0, !store.isAnonymous {
             response.headers.append(HTTPField("x-amz-tagging-count", "\(count)"))
         }
         var range = try selectedRange(of: object)
@@ -61,7 +61,7 @@ extension S3Call {
 
     /// The object's own headers, with the overrides of the request.
     private func storedHeaders(of object: ObjectInfo) throws -> [HTTPField] {
-        var headers = object.metadata.headers
+        var headers = object.metadata(as: address.key).headers
         for parameter in request.query {
             guard let name = parameter.name.after("response-") else { continue }
             let field = HTTPField(name, String(utf8: parameter.value))
@@ -74,6 +74,8 @@ extension S3Call {
         if !headers.contains(where: { $0.name == "content-type" }) {
             headers.append(HTTPField("content-type", "application/octet-stream"))
         }
+        // A browser must not take an upload for a page if its type says otherwise.
+        if store.isAnonymous { headers.append(HTTPField("x-content-type-options", "nosniff")) }
         return headers
     }
 

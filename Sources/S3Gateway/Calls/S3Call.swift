@@ -24,12 +24,14 @@ enum Step {
 struct S3Call {
     let request: S3Request
     let store: ObjectStore
+    let lifecycle: Lifecycle
     var address: ObjectAddress { request.address }
     var bucket: [UInt8] { request.address.bucket }
 
     /// `document` is the body, unless that is content. `length` is the declared size of content.
     func start(_ operation: S3Operation, document: [UInt8], length: UInt64?) throws -> Step {
-        switch operation {
+        try checkOwners()
+        return switch operation {
         case .listBuckets: .respond(try listBuckets())
         case .createBucket: .respond(try createBucket(document))
         case .headBucket: .respond(try headBucket())
@@ -41,17 +43,25 @@ struct S3Call {
         case .getBucketCors: .respond(try bucketRules())
         case .putBucketCors: .respond(try setBucketRules(document))
         case .deleteBucketCors: .respond(try removeDocument(.cors))
-        case .getBucketVersioning: .respond(try versioning())
-        case .getBucketAcl, .getObjectAcl: .respond(try accessList())
-        case .putBucketAcl, .putObjectAcl: .respond(try keepAccessList(document))
-        case .getBucketPolicy: try absent(.noSuchPolicy, "policy")
-        case .getBucketLifecycle: try absent(.noSuchLifecycle, "lifecycle configuration")
-        case .getBucketEncryption: try absent(.noSuchEncryption, "encryption configuration")
+        case .getBucketAcl: .respond(try bucketGrants().response)
+        case .putBucketAcl: .respond(try keepBucketGrants(document))
+        case .getObjectAcl: .respond(try store.grants(of: address).response)
+        case .putObjectAcl: .respond(try setObjectGrants(document))
+        case .getBucketPolicy: .respond(try bucketPolicy())
+        case .putBucketPolicy: .respond(try setBucketPolicy(document))
+        case .deleteBucketPolicy: .respond(try removeDocument(.policy))
+        case .getBucketPolicyStatus: .respond(try policyStatus())
+        case .getBucketLifecycle: .respond(try bucketLifecycle())
+        case .putBucketLifecycle: .respond(try setBucketLifecycle(document))
+        case .deleteBucketLifecycle: .respond(try setBucketLifecycle(nil))
+        case .getBucketVersioning, .getBucketEncryption, .getBucketSetting, .putBucketSetting,
+            .deleteBucketSetting:
+            .respond(try fixedSetting(document))
         case .listObjects: .respond(try listObjects())
         case .listObjectsV2: .respond(try listObjectsV2())
         case .listObjectVersions: .respond(try listVersions())
         case .listMultipartUploads: .respond(try listUploads())
-        case .putObject: try putObject(length: length)
+        case .putObject, .postObject: try putObject(length: length)
         case .copyObject: try copyObject()
         case .getObject: try getObject()
         case .headObject: .respond(try headObject())
@@ -69,18 +79,26 @@ struct S3Call {
         case .listParts: .respond(try listParts())
         }
     }
+
+    /// The ID of an owner is the number of a Unix user. MinIO ignores these headers.
+    private func checkOwners() throws {
+        func check(_ header: String, _ bucket: @autoclosure () throws -> [UInt8]) throws {
+            guard let expected = request[header], !request.isLenient else { return }
+            guard expected == "\(try store.bucket(try bucket()).attributes.user)" else {
+                throw S3Error(.accessDenied, "The bucket's owner is not the user in \(header).")
+            }
+        }
+        try check("x-amz-expected-bucket-owner", bucket)
+        try check("x-amz-source-expected-bucket-owner", try request.copySource().bucket)
+    }
+
+    func expiration(of object: ObjectInfo) -> [HTTPField] {
+        guard !store.isAnonymous else { return [] }
+        return lifecycle.rules(of: bucket)?.header(for: object, at: address.key).map { [$0] } ?? []
+    }
 }
 
 extension XMLWriter {
-    /// Users are known by their numbers.
-    mutating func add(_ name: String, user: UInt32) {
-        element(name) { $0.addIdentity(of: user) }
-    }
-    mutating func addIdentity(of user: UInt32) {
-        add("ID", "\(user)")
-        add("DisplayName", "\(user)")
-    }
-
     mutating func add(_ checksum: ContentChecksum?) {
         if let checksum { add(checksum.algorithm.element, checksum.value.base64) }
     }
@@ -94,7 +112,9 @@ extension XMLWriter {
 extension S3Error {
     /// The error that clients expect for a failure of the store.
     init(_ error: any Error) {
-        guard let failure = error as? FileError else {
+        // A request with a body would change the snapshot.
+        guard let failure = error is SessionPool.SessionNeeded ? .readOnly : error as? FileError
+        else {
             self = error as? S3Error ?? S3Error(.internalError, "The request failed: \(error).")
             return
         }

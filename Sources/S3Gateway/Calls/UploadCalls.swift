@@ -97,9 +97,8 @@ extension S3Call {
             if: try Preconditions(of: request), in: store)
         return try .repeating {
             guard let object = try completion.advance() else { return nil }
-            let path = [.slash] + bucket + [.slash] + address.key
             return S3Response(document: "CompleteMultipartUploadResult") { xml in
-                xml.add("Location", path.percentEncoded(keepingSlash: true))
+                xml.add("Location", request.url)
                 addNames(to: &xml)
                 xml.add("ETag", object.quotedETag)
                 xml.addChecksum(of: object.content)

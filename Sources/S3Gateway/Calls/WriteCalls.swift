@@ -18,7 +18,8 @@ extension S3Call {
         return .upload(writer, algorithm: nil) { digests in
             let object = try writer.finish(digests)
             let checksum = object.content?.checksumHeaders ?? []
-            return S3Response(headers: [HTTPField("etag", object.quotedETag)] + checksum)
+            let etag = HTTPField("etag", object.quotedETag)
+            return S3Response(headers: [etag] + checksum + expiration(of: object))
         }
     }
 
@@ -44,16 +45,20 @@ extension S3Call {
         let (isNew, hasNewTags) = try (
             replaces("x-amz-metadata-directive"), replaces("x-amz-tagging-directive")
         )
-        guard try request.copySource() != address || isNew || hasNewTags || algorithm != nil else {
+        let origin = try request.copySource()
+        guard origin != address || isNew || hasNewTags || algorithm != nil else {
             throw S3Error(.invalidRequest, "A copy of an object to itself must replace metadata.")
         }
-        var metadata = isNew ? given : source.info.metadata
+        var metadata = isNew ? given : source.info.metadata(as: origin.key)
         metadata.tags = hasNewTags ? given.tags : source.info.metadata.tags
         let writer = try ObjectWriter(
             to: address, metadata: metadata, if: try Preconditions(of: request), in: store)
+        if origin == address, let file = writer.cursor?.file {
+            try store.copyAccess(of: source.info.attributes, to: file)
+        }
         let copy = try ObjectCopy(
-            of: source, to: writer, crossesBuckets: try request.copySource().bucket != bucket,
-            algorithm: algorithm, in: store)
+            of: source, to: writer, crossesBuckets: origin.bucket != bucket, algorithm: algorithm,
+            in: store)
         return try .repeating {
             guard let object = try copy.advance() else { return nil }
             return S3Response(document: "CopyObjectResult") { xml in
@@ -97,7 +102,7 @@ extension S3Call {
         }[...]
         _ = try store.bucket(bucket)
         var done: [Deletion] = []
-        return try .repeating { [store, bucket] in
+        return try .repeating { [store, bucket, request] in
             let batch = Array(rest.prefix(Self.deletedPerStep))
             rest.removeFirst(batch.count)
             // Once the cell does not answer, waiting for each further key is of no use.
@@ -107,7 +112,7 @@ extension S3Call {
                 do {
                     if let outage { throw outage }
                     try S3Request.check(version: deletion.version)
-                    let address = ObjectAddress(bucket: bucket, key: deletion.key)
+                    let address = ObjectAddress(bucket: bucket, key: request.key(deletion.key))
                     try store.delete(address, if: deletion.conditions)
                 } catch {
                     result.failure = S3Error(error)

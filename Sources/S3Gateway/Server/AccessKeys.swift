@@ -23,10 +23,10 @@ final class AccessKeys: Sendable {
     init(_ ring: KeyRing) { self.ring = ring }
 
     /// Returns the ID of the client key that has signed the request. That key may be revoked.
-    func authenticate(_ request: S3Request, at now: Timestamp) throws(S3Error) -> (
+    func authenticate(_ request: S3Request, _ signature: Signature) throws(S3Error) -> (
         request: SignedRequest, keyID: UInt64
     ) {
-        let (signature, keys) = (try Signature(of: request, at: now), ring.all)
+        let keys = ring.all
         guard let id = CellKey.clientID(ofS3AccessKey: signature.accessKey),
             keys[0].client?.id ?? id == id
         else { throw Self.unknown }

@@ -15,6 +15,8 @@ final class AccessLog: Sendable {
     struct Entry: Sendable {
         /// Zero if no response was sent.
         var status = 0
+        /// Whether its head had a valid signature.
+        var isSigned = false
         var error: S3Error.Code?
         var (received, sent) = (0 as UInt64, 0 as UInt64)
     }
@@ -72,7 +74,7 @@ final class AccessLog: Sendable {
         func name(_ bytes: [UInt8]?) -> JSON {
             text(bytes.flatMap { $0.isEmpty ? nil : String(utf8: $0.prefix(S3Limits.key)) })
         }
-        let address = exchange.request?.address
+        let address = exchange.address
         let line = JSON.object([
             ("time", .string(WallClock.now().rfc3339)), ("request_id", .string(exchange.id)),
             ("remote", .string(remote)),

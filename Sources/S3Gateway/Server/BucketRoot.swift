@@ -8,6 +8,8 @@ import S3Protocol
 struct BucketRoot: Sendable {
     /// The gateway's own view, without the permissions of any user. It serves CORS and sweeps.
     let store: ObjectStore
+    /// The view of requests without a signature.
+    let anonymous: ObjectStore
 
     /// With a client key, `path` is the root as the cell knows it, or a path within the key's
     /// directory.
@@ -28,8 +30,10 @@ struct BucketRoot: Sendable {
             }
         }
         store = ObjectStore(
-            fileSystem, as: Credentials(user: 0, group: 0), scope: scope, names: names,
-            random: { .random(in: 0 ... .max) })
+            fileSystem, as: Credentials(user: 0, group: 0), scope: scope, names: names)
+        var anonymous = ObjectStore(fileSystem, as: .anonymous, scope: scope, names: names)
+        anonymous.snapshotRefusal = BucketPolicy.closed
+        self.anonymous = anonymous
         guard case .all(let root) = scope else { return }
         let trail = try attempt("--root \(path.text)") { () throws(FileError) in
             try self.trail(to: root)
@@ -49,7 +53,14 @@ struct BucketRoot: Sendable {
         .trail.map(\.attributes)
     }
 
-    /// Where a session with this key finds its buckets.
+    /// The buckets as the owner of one of them sees them.
+    func store(ofOwnerOf bucket: Attributes) -> ObjectStore {
+        ObjectStore(
+            store.fileSystem, as: Credentials(user: bucket.user, group: bucket.group),
+            scope: store.scope, names: store.names)
+    }
+
+    /// Where this key finds its buckets.
     func scope(of key: ClientKey) throws -> BucketScope {
         guard store.fileSystem.ownKey == nil, case .all(let root) = store.scope else {
             return store.scope
@@ -58,21 +69,42 @@ struct BucketRoot: Sendable {
         if let depth = trail.firstIndex(where: { $0.inode == key.root }) {
             return .all(root: Array(root[depth...]))
         }
-        if trail.count > root.count {
-            let name = key.path.pathBytes.lastPart
-            if ObjectPath.isBucket(name),
-                try store.describe([name], in: trail[root.count].inode)[0]?.attributes.inode
-                    == key.root
-            {
-                return .single(name: name)
-            }
-            // The bucket may have been renamed.
-            if let bucket = try store.buckets().first(where: { $0.attributes.inode == key.root }) {
-                return .single(name: bucket.name)
-            }
+        guard trail.count > root.count,
+            let (bucket, depth) = try bucket(around: key.root, in: trail[root.count].inode),
+            case let names = try RemotePath(key.path).names, names.count > depth,
+            let name = try name(
+                of: bucket, in: trail[root.count].inode, likely: names.dropLast(depth))
+        else {
+            throw S3Error(.accessDenied, "The key's directory is not within the gateway's root.")
         }
-        throw S3Error(
-            .accessDenied, "The key's directory is neither the gateway's root nor one bucket in it."
-        )
+        guard depth > 0 else { return .single(name: name) }
+        return .part(name: name, bucket: bucket, prefix: names.suffix(depth))
+    }
+
+    /// The entry of `root` that contains a directory, and the number of levels between the two.
+    private func bucket(around directory: InodeID, in root: InodeID) throws -> (InodeID, Int)? {
+        var current = directory
+        do {
+            for depth in 0..<S3Limits.key / 2 where current != .root {
+                let parent = try store.fileSystem.lookup(current, Array("..".utf8)).inode
+                if parent == root { return (current, depth) }
+                current = parent
+            }
+            return nil
+        } catch FileError.stale, FileError.notFound {
+            throw ObjectStore.lostDirectory
+        }
+    }
+
+    private func name(of bucket: InodeID, in root: InodeID, likely path: [[UInt8]]) throws
+        -> [UInt8]?
+    {
+        if let name = path.last, ObjectPath.isBucket(name),
+            try store.describe([name], in: root)[0]?.attributes.inode == bucket
+        {
+            return name
+        }
+        // The bucket has been renamed.
+        return try store.buckets().first { $0.directory.attributes.inode == bucket }?.name
     }
 }

@@ -36,6 +36,8 @@ final class Exchange: @unchecked Sendable {
 
     private enum Phase {
         case new
+        /// The fields of a form are arriving.
+        case signing(FormParser)
         case collecting(S3Call, [UInt8])
         case uploading(any ContentWriter, finish: (ContentDigests) throws -> S3Response)
         case working(() throws -> Step)
@@ -47,11 +49,14 @@ final class Exchange: @unchecked Sendable {
     /// A long operation sends whitespace at this interval, so that its client keeps waiting.
     private static let keepAliveInterval = Interval.seconds(5)
 
+    /// A revocation ends a transfer within this time.
+    private static let keyCheckInterval = Interval.seconds(1)
+
     let id: String
     let start = BootClock.now()
     /// Nil if the request cannot be parsed.
     let request: S3Request?
-    private let admission: Result<Admission, S3Error>
+    private var admission: Admission
     private let gateway: Gateway
     private var phase = Phase.new
     private var lease: SessionPool.Lease?
@@ -64,32 +69,30 @@ final class Exchange: @unchecked Sendable {
     /// When the last bytes of the response were sent; nil before its head.
     private var lastSent: Instant?
 
-    private struct Admission {
-        let signed: SignedRequest
-        let keyID: UInt64
-        let operation: S3Operation
-        let plan: BodyPlan
-    }
-    var operation: S3Operation? { try? admission.get().operation }
+    var operation: S3Operation? { admission.call?.operation }
+    var address: ObjectAddress? { (admission.call?.request ?? request)?.address }
     /// Nil if the request is not authenticated.
-    let keyID: UInt64?
+    private(set) var keyID: UInt64?
     var tenant: Tenant { Tenant(key: keyID ?? 0) }
+    /// Whether the steps do not block, so that the event loop can run them.
+    private(set) var isImmediate = false
 
     /// Does not block.
     init(_ parsed: Result<S3Request, S3Error>, in gateway: Gateway) {
         (self.gateway, id, request) = (gateway, gateway.nextRequestID(), try? parsed.get())
-        var keyID: UInt64?
-        do throws(S3Error) {
-            let (signed, id) = try gateway.keys.authenticate(try parsed.get(), at: WallClock.now())
-            keyID = id
-            let operation = try S3Operation(signed)
-            let plan = try BodyPlan(signed, for: operation)
-            admission = .success(
-                Admission(signed: signed, keyID: id, operation: operation, plan: plan))
-        } catch {
-            admission = .failure(error)
+        switch parsed {
+        case .success(let request): admission = Admission(request, gateway.keys, keyID: &keyID)
+        case .failure(let error): admission = .refused(error)
         }
-        self.keyID = keyID
+        if case .health = admission { isImmediate = true }
+    }
+
+    /// The gateway has no room for the request.
+    func turnAway() {
+        if isImmediate { return }
+        let kind = keyID == nil ? "anonymous" : "signed"
+        let message = "The gateway has \(S3Limits.requests) \(kind) requests already; try again."
+        (admission, isImmediate) = (.refused(S3Error(.slowDown, message)), true)
     }
 
     func step(_ input: Input) -> Output {
@@ -116,9 +119,16 @@ final class Exchange: @unchecked Sendable {
         isComplete = isComplete || input.isComplete
         switch phase {
         case .new: return try begin()
-        case .collecting, .uploading: return try consume()
-        case .working(let work): return try follow(try work())
-        case .downloading(let file, let range): return try send(range, of: file)
+        case .signing(let form): return try readFields(of: form)
+        case .collecting, .uploading:
+            try lease?.confirm(within: isComplete ? .zero : Self.keyCheckInterval)
+            return try consume()
+        case .working(let work):
+            try lease?.confirm(within: Self.keyCheckInterval)
+            return try follow(try work())
+        case .downloading(let file, let range):
+            try lease?.confirm(within: Self.keyCheckInterval)
+            return try send(range, of: file)
         case .ended: return Output(next: .disconnect)
         }
     }
@@ -127,29 +137,82 @@ final class Exchange: @unchecked Sendable {
         guard BootClock.now() - start < S3Limits.silence else {
             throw S3Error(.slowDown, "The gateway is overloaded, or the cell does not answer.")
         }
-        if let request, let preflight = try applyCORS(to: request) { return respond(preflight) }
-        let admission = try admission.get()
-        let lease = try gateway.sessions.lease(admission.keyID)
+        if let request, !isImmediate, let preflight = try applyCORS(to: request) {
+            return respond(preflight)
+        }
+        return try followAdmission()
+    }
+
+    private func followAdmission() throws -> Output {
+        switch admission {
+        case .refused(let error): throw error
+        case .form(let form): return try readFields(of: form)
+        case .health(let needsCell):
+            if needsCell, let reason = gateway.unreadiness {
+                throw S3Error(.serviceUnavailable, "The gateway is not ready: \(reason).")
+            }
+            return respond(S3Response())
+        case .call(let call):
+            guard let keyID else { return try beginAnonymous(call) }
+            do {
+                return try begin(call, try gateway.sessions.lease(keyID))
+            } catch is SessionPool.SessionNeeded where !call.request.hasBody {
+                return try begin(call, try gateway.sessions.lease(keyID, needsSession: true))
+            }
+        }
+    }
+
+    private func readFields(of parser: FormParser) throws -> Output {
+        var form = parser
+        while form.fileName == nil, !pending.isEmpty {
+            try pending[0].readWithUnsafeReadableBytes { bytes in
+                var rest = bytes
+                try form.read(&rest) { _ in }
+                return bytes.count - rest.count
+            }
+            if pending[0].readableBytes == 0 { pending.removeFirst() }
+        }
+        guard let request, form.fileName != nil else {
+            if isComplete { try form.finish() }
+            phase = .signing(form)
+            return Output(next: .input(window: Self.narrowWindow))
+        }
+        admission = Admission(request, form, gateway.keys, keyID: &keyID)
+        return try followAdmission()
+    }
+
+    private func beginAnonymous(_ admitted: Admission.Call) throws -> Output {
+        let (request, root) = (admitted.request, gateway.root)
+        var policy: BucketPolicy?
+        do {
+            policy = try root.store.policy(of: request.address.bucket)
+        } catch is S3Error, FileError.accessDenied {
+            // A caller without a key must not learn which buckets exist.
+        }
+        guard policy?.allows(admitted.operation, request) == true else { throw BucketPolicy.closed }
+        let call = S3Call(request: request, store: root.anonymous, lifecycle: gateway.lifecycle)
+        return try follow(try call.start(admitted.operation, document: [], length: nil))
+    }
+
+    private func begin(_ admitted: Admission.Call, _ lease: SessionPool.Lease) throws -> Output {
         self.lease = lease
-        guard !lease.key.isReadOnly || !admission.operation.changes else {
+        let (operation, length) = (admitted.operation, admitted.plan?.length)
+        guard !lease.key.isReadOnly || !operation.changes else {
             throw S3Error(.accessDenied, "The access key is read-only.")
         }
-        let (call, plan) = (
-            S3Call(request: admission.signed.request, store: lease.store), admission.plan
-        )
-        if admission.operation.hasContent {
-            return try follow(
-                try call.start(admission.operation, document: [], length: plan.length))
+        let call = S3Call(
+            request: admitted.request, store: lease.store, lifecycle: gateway.lifecycle)
+        if operation.hasContent {
+            return try follow(try call.start(operation, document: [], length: length))
         }
-        if admission.signed.request.hasBody {
-            share = gateway.documents.take(
-                Int(plan.length ?? UInt64(S3Limits.document)), for: tenant)
+        if admitted.request.hasBody {
+            share = gateway.documents.take(Int(length ?? UInt64(S3Limits.document)), for: tenant)
             guard share != nil else {
                 throw S3Error(.slowDown, "Too many large requests are in progress; try again.")
             }
         }
         phase = .collecting(call, [])
-        decoder = BodyDecoder(plan)
+        if let plan = admitted.plan { decoder = BodyDecoder(plan) }
         return try consume()
     }
 
@@ -191,7 +254,7 @@ final class Exchange: @unchecked Sendable {
             output.head = withCommonHeaders(head)
             return output
         case .upload(let writer, let algorithm, let finish):
-            var plan = try admission.get().plan
+            guard var plan = admission.call?.plan else { return Output(next: .disconnect) }
             guard algorithm == nil || plan.algorithm ?? algorithm == algorithm else {
                 throw S3Error(.invalidRequest, "The part's kind of checksum is not the upload's.")
             }
@@ -219,11 +282,13 @@ final class Exchange: @unchecked Sendable {
         }
         switch exchange(&phase, with: .ended) {
         case .uploading(let writer, let finish):
-            if let digests = try decode(writer.write) { return respond(try finish(digests)) }
+            if let digests = try decode(writer.write) {
+                let response = try finish(digests)
+                return respond(admission.call?.form?.response(for: response) ?? response)
+            }
             phase = .uploading(writer, finish: finish)
         case .collecting(let call, var document):
-            if try decode({ document += $0 }) != nil {
-                let operation = try admission.get().operation
+            if try decode({ document += $0 }) != nil, let operation {
                 return try follow(try call.start(operation, document: document, length: nil))
             }
             phase = .collecting(call, document)

@@ -1,6 +1,6 @@
 // The S3 gateway: a listener, the parts that its connections share, and their upkeep.
 
-import Base
+package import Base
 package import Client
 package import ClientSessions
 import Logging
@@ -23,6 +23,10 @@ package struct GatewayOptions: Sendable {
     package var certificate: CertificateFiles?
     /// Accepts HTTP from other hosts although the cell requires TLS.
     package var allowsPlain = false
+    /// Accepts canned ACLs, storage classes and leading slashes without effect.
+    package var isLenient = false
+    /// The length of a day in lifecycle rules.
+    package var day = LifecycleRules.day
     package var accessLog: String?
     /// HOST:PORT of the metrics and the readiness check.
     package var metrics: String?
@@ -36,6 +40,7 @@ final class Gateway: Sendable {
     let root: BucketRoot
     let sessions: SessionPool
     let workers: WorkerPool
+    let lifecycle: Lifecycle
     let names = NameCache()
     let meter = GatewayMeter()
     let accessLog: AccessLog?
@@ -44,6 +49,8 @@ final class Gateway: Sendable {
     /// The transfers that have wide buffers and read-ahead.
     let transfers = SharedLimit(48)
     let domain: String?
+    let isLenient: Bool
+    let doesCellAnswer = Atomic<Bool>(true)
     private let ring: KeyRing
     private let isPlain: Bool
     private let requestNumber = Atomic<UInt64>(.random(in: 0 ... .max))
@@ -54,6 +61,7 @@ final class Gateway: Sendable {
         (keys, ring) = (AccessKeys(target.keys), target.keys)
         (domain, isPlain) = (options.domain?.lowercased(), options.allowsPlain)
         root = try BucketRoot(options.root, in: own, names: names)
+        (isLenient, lifecycle) = (options.isLenient, Lifecycle(root, day: options.day))
         sessions = SessionPool(target, client, root, names)
         accessLog = try options.accessLog.map(AccessLog.init(path:))
         do throws(ThreadError) {
@@ -64,6 +72,12 @@ final class Gateway: Sendable {
     }
 
     var allowsPlain: Bool { isPlain || ring.all.contains { !$0.isSecure } }
+
+    /// Why a load balancer should send requests elsewhere; nil if the gateway is ready.
+    var unreadiness: String? {
+        if meter.isDraining { return "shutting down" }
+        return doesCellAnswer.load(ordering: .relaxed) ? nil : "the cell does not answer"
+    }
 
     func nextRequestID() -> String {
         String(
@@ -84,7 +98,6 @@ package final class GatewayServer: Sendable {
 
     private let gateway: Gateway
     private let listener: HTTPListener
-    private let isReady = Atomic<Bool>(true)
     /// Where it listens, with the real port.
     package var address: String { listener.address }
 
@@ -110,6 +123,7 @@ package final class GatewayServer: Sendable {
         NamedThread.detach("s3-reload") { Self.followFiles(options, gateway, target.keys) }
         NamedThread.detach("s3-upkeep") { [self] in keepUp() }
         NamedThread.detach("s3-sweep") { [self] in sweep() }
+        NamedThread.detach("s3-lifecycle") { gateway.lifecycle.run() }
     }
 
     private static func security(_ options: GatewayOptions, _ gateway: Gateway, _ keys: KeyRing)
@@ -134,12 +148,11 @@ package final class GatewayServer: Sendable {
     private func page(_ request: WebRequest) -> WebReply {
         switch request.path {
         case "/ready":
-            if gateway.meter.isDraining { return WebReply(status: 503, "shutting down") }
-            return isReady.load(ordering: .relaxed)
-                ? WebReply("ready") : WebReply(status: 503, "the cell does not answer")
+            return gateway.unreadiness.map { WebReply(status: 503, $0) } ?? WebReply("ready")
         case "/metrics":
             let own = [
                 Measure(.s3Sessions, UInt64(gateway.sessions.count)),
+                Measure(.s3Expired, gateway.lifecycle.expiredCount),
                 Measure(.s3Unlogged, gateway.accessLog?.dropped ?? 0),
             ]
             let text = Measures(gateway.meter.measures + own + Measure.ofProcess).text
@@ -163,7 +176,7 @@ package final class GatewayServer: Sendable {
         while true {
             BootClock.sleep(.seconds(5))
             let answers = (try? gateway.root.store.fileSystem.statistics()) != nil
-            isReady.store(answers, ordering: .relaxed)
+            gateway.doesCellAnswer.store(answers, ordering: .relaxed)
             gateway.names.dropOldEntries()
             gateway.sessions.closeIdle()
             Memory.giveBack()

@@ -1,6 +1,10 @@
 // Counts the connections and requests of a gateway, for its limits, its shutdown and its metrics.
+//
+// Invariant: requests without a signature and idle connections never take the place of a signed
+// request (G19).
 
 import Base
+import NIOCore
 import Platform
 import S3Protocol
 import Wire
@@ -8,7 +12,10 @@ import Wire
 final class GatewayMeter: Sendable {
     private struct State {
         var connections = 0
-        var requests = 0
+        /// The connections without a request, and since when.
+        var idle: [ObjectIdentifier: (channel: any Channel, since: Instant)] = [:]
+        var (signed, unsigned) = (0, 0)
+        var requests: Int { signed + unsigned }
         var isDraining = false
         var times: [S3Operation?: Distribution] = [:]
         var statuses: [Int: UInt64] = [:]
@@ -16,19 +23,40 @@ final class GatewayMeter: Sendable {
     }
     private let state = Monitor(State())
 
-    /// Returns false if the connection is beyond the limit. It counts until `disconnect` anyway.
-    func connect() -> Bool {
-        state.withLock { state in
+    /// Returns an idle connection that must be closed to make room.
+    func connect(_ channel: any Channel) -> (any Channel)? {
+        let now = BootClock.now()
+        return state.withLock { state in
             state.connections += 1
-            return state.connections <= S3Limits.connections
+            defer { state.idle[ObjectIdentifier(channel)] = (channel, now) }
+            guard state.connections > S3Limits.connections,
+                let oldest = state.idle.min(by: { $0.value.since < $1.value.since })
+            else { return nil }
+            return state.idle.removeValue(forKey: oldest.key)?.channel
         }
     }
-    func disconnect() { state.withLock { $0.connections -= 1 } }
+    func disconnect(_ channel: any Channel) {
+        state.withLock { state in
+            state.connections -= 1
+            state.idle[ObjectIdentifier(channel)] = nil
+        }
+    }
+    func noteIdle(_ channel: any Channel) {
+        let now = BootClock.now()
+        state.withLock { $0.idle[ObjectIdentifier(channel)] = (channel, now) }
+    }
 
-    func beginRequest() { state.withLock { $0.requests += 1 } }
+    /// Returns false if the request is beyond the limit. It counts until `endRequest` anyway.
+    func beginRequest(on channel: (any Channel)?, isSigned: Bool) -> Bool {
+        state.withLock { state in
+            if let channel { state.idle[ObjectIdentifier(channel)] = nil }
+            if isSigned { state.signed += 1 } else { state.unsigned += 1 }
+            return (isSigned ? state.signed : state.unsigned) <= S3Limits.requests
+        }
+    }
     func endRequest(_ operation: S3Operation?, _ entry: AccessLog.Entry, took time: Interval) {
         state.withLock { state in
-            state.requests -= 1
+            if entry.isSigned { state.signed -= 1 } else { state.unsigned -= 1 }
             state.times[operation, default: Distribution()].add(time)
             state.statuses[entry.status, default: 0] += 1
             state.received += entry.received

@@ -5,6 +5,8 @@
 //  1. The socket is read only while the exchange has room for input, and the next step runs only
 //     when the earlier output has mostly left. So a slow client holds bounded memory and no thread.
 //  2. Every exchange is stepped to its end, also after the connection has closed.
+//  3. The HTTP parser keeps a bounded number of bytes in every state. It stops after a request for
+//     an upgrade, so that request is the last of its connection.
 
 import Base
 import DequeModule
@@ -39,7 +41,9 @@ final class S3Connection: ChannelDuplexHandler, @unchecked Sendable {
             let isCurrent = head?.version == .http1_1
             expectsContinue =
                 isCurrent && exchange.request?["expect"]?.lowercased() == "100-continue"
-            keepsAlive = isCurrent && head?.isKeepAlive == true
+            keepsAlive =
+                isCurrent && head?.isKeepAlive == true
+                && head?.headers.contains(name: "upgrade") == false && head?.method != .CONNECT
         }
     }
     private static let checkInterval = TimeAmount.seconds(2)
@@ -53,8 +57,8 @@ final class S3Connection: ChannelDuplexHandler, @unchecked Sendable {
     private var context: ChannelHandlerContext?
     private var inbox: Deque<Result<HTTPServerRequestPart, S3Error>> = []
     private var transfer: Transfer?
-    private var isPrivate = false
-    private var isAdmitted = false
+    /// Nil for a connection without TLS from another host.
+    private var privacy: HTTPListener.PrivateConnection?
     private var hasInputEnded = false
     private var wantsRead = false
     /// The response is sent. The rest of the request is discarded, so that the client can read it.
@@ -71,15 +75,18 @@ final class S3Connection: ChannelDuplexHandler, @unchecked Sendable {
     static func add(to channel: any Channel, _ gateway: Gateway) throws {
         var limits = NIOHTTPDecoderLimitConfiguration()
         (limits.maxHeaderFieldSize, limits.maxHeaderListSize) = (S3Limits.headers, S3Limits.headers)
+        limits.maxHeaderFieldCount = S3Limits.headerCount
         let decoder = HTTPRequestDecoder(
             leftOverBytesStrategy: .dropBytes, limitConfiguration: limits)
         try channel.pipeline.syncOperations.addHandlers(
-            HTTPResponseEncoder(), ByteToMessageHandler(decoder),
+            HTTPResponseEncoder(),
+            ByteToMessageHandler(decoder, maximumBufferSize: 2 * S3Limits.headers),
             S3Connection(gateway, on: channel.eventLoop))
     }
 
     func channelActive(context: ChannelHandlerContext) {
-        (self.context, isAdmitted) = (context, gateway.meter.connect())
+        self.context = context
+        gateway.meter.connect(context.channel)?.close(promise: nil)
         remote = context.remoteAddress?.ipAddress ?? ""
         check = context.eventLoop.scheduleRepeatedTask(
             initialDelay: Self.checkInterval, delay: Self.checkInterval
@@ -88,7 +95,7 @@ final class S3Connection: ChannelDuplexHandler, @unchecked Sendable {
 
     func channelInactive(context: ChannelHandlerContext) {
         guard self.context != nil else { return }
-        gateway.meter.disconnect()
+        gateway.meter.disconnect(context.channel)
         check?.cancel()
         (self.context, check, inbox) = (nil, nil, [])
         transfer?.input.failure = Self.truncated
@@ -107,24 +114,26 @@ final class S3Connection: ChannelDuplexHandler, @unchecked Sendable {
     func channelReadComplete(context: ChannelHandlerContext) { proceed() }
 
     func userInboundEventTriggered(context: ChannelHandlerContext, event: Any) {
-        if event is HTTPListener.PrivateConnection { isPrivate = true }
+        if let event = event as? HTTPListener.PrivateConnection { privacy = event }
         guard case ChannelEvent.inputClosed = event else { return }
         hasInputEnded = true
         proceed()
     }
 
     func errorCaught(context: ChannelHandlerContext, error: any Error) {
+        let failure: S3Error
+        switch error {
         // The rest of an invalid request is discarded, so that the client can read the response.
-        if case ByteToMessageDecoderError.dataReceivedInErrorState = error { return }
-        guard let error = error as? HTTPParserError, !isLingering else {
-            return context.close(promise: nil)
+        case ByteToMessageDecoderError.dataReceivedInErrorState: return
+        case HTTPParserError.invalidEOFState: failure = Self.truncated
+        case HTTPParserError.headerOverflow, is ByteToMessageDecoderError.PayloadTooLargeError:
+            failure = S3Error(
+                .headersTooLarge, "A request is limited to 1,024 headers with 16 KiB in all.")
+        case let error as HTTPParserError:
+            failure = S3Error(.badRequest, "The request is not valid HTTP: \(error).")
+        default: return context.close(promise: nil)
         }
-        let failure =
-            switch error {
-            case .invalidEOFState: Self.truncated
-            case .headerOverflow: S3Error(.headersTooLarge, "Headers are limited to 16 KiB.")
-            default: S3Error(.badRequest, "The request is not valid HTTP: \(error).")
-            }
+        if isLingering { return }
         inbox.append(.failure(failure))
         proceed()
     }
@@ -182,20 +191,24 @@ final class S3Connection: ChannelDuplexHandler, @unchecked Sendable {
     }
 
     private func begin(_ request: Result<S3Request, S3Error>, _ head: HTTPRequestHead?) {
-        transfer = Transfer(Exchange(request, in: gateway), head)
-        gateway.meter.beginRequest()
+        let new = Transfer(Exchange(request, in: gateway), head)
+        (transfer, new.entry.isSigned) = (new, new.exchange.keyID != nil)
+        if !gateway.meter.beginRequest(on: context?.channel, isSigned: new.entry.isSigned) {
+            new.exchange.turnAway()
+            new.keepsAlive = false
+        }
     }
 
     private func parse(_ head: HTTPRequestHead) throws(S3Error) -> S3Request {
-        guard isAdmitted else {
-            throw S3Error(.slowDown, "The gateway has \(S3Limits.connections) connections already.")
-        }
-        guard isPrivate || gateway.allowsPlain else {
+        var request = try S3Request(
+            method: head.method.rawValue, target: head.uri,
+            headers: head.headers.map { HTTPField($0.lowercased(), $1) }, domain: gateway.domain,
+            isLenient: gateway.isLenient)
+        guard privacy != nil || gateway.allowsPlain || Admission.isHealthCheck(request) else {
             throw S3Error(.accessDenied, "This cell requires TLS from other hosts; use https://.")
         }
-        return try S3Request(
-            method: head.method.rawValue, target: head.uri,
-            headers: head.headers.map { HTTPField($0.lowercased(), $1) }, domain: gateway.domain)
+        request.isEncrypted = privacy?.isEncrypted == true
+        return request
     }
 
     private func schedule(_ transfer: Transfer) {
@@ -212,10 +225,12 @@ final class S3Connection: ChannelDuplexHandler, @unchecked Sendable {
         }
         (transfer.next, transfer.input.buffers) = (nil, [])
         let (loop, taken) = (eventLoop, transfer.buffered)
-        gateway.workers.submit(for: transfer.exchange.tenant) {
+        let step: WorkerPool.Job = {
             let output = transfer.exchange.step(input)
             loop.execute { self.apply(output, to: transfer, taken: taken) }
         }
+        if transfer.exchange.isImmediate { return step() }
+        gateway.workers.submit(for: transfer.exchange.tenant, step)
     }
 
     private func apply(_ output: Exchange.Output, to transfer: Transfer, taken: Int) {
@@ -252,7 +267,7 @@ final class S3Connection: ChannelDuplexHandler, @unchecked Sendable {
             transfer.entry.status = response.status
             transfer.keepsAlive =
                 transfer.keepsAlive && transfer.input.isComplete && transfer.input.failure == nil
-                && isAdmitted && !gateway.meter.isDraining
+                && !gateway.meter.isDraining
             // Without the interim response, botocore misreads the connection's next response.
             if transfer.keepsAlive { sendContinue(transfer) }
             var headers = HTTPHeaders(response.headers.map { ($0.name, $0.value) })
@@ -280,6 +295,7 @@ final class S3Connection: ChannelDuplexHandler, @unchecked Sendable {
     private func finish(_ transfer: Transfer) {
         self.transfer = nil
         gateway.record(transfer.entry, of: transfer.exchange, from: remote)
+        if let context { gateway.meter.noteIdle(context.channel) }
         guard transfer.keepsAlive else {
             (isLingering, inbox) = (true, [])
             if transfer.input.isComplete || hasInputEnded { context?.close(promise: nil) }
@@ -293,7 +309,8 @@ final class S3Connection: ChannelDuplexHandler, @unchecked Sendable {
         guard let context else { return }
         let pending = (try? context.channel.syncOptions?.getOption(.bufferedWritableBytes)) ?? 0
         if exchange(&unsent, with: pending) != pending { lastProgress = BootClock.now() }
-        guard BootClock.now() - lastProgress >= S3Limits.silence else { return }
+        let limit = transfer?.writes ?? 0 > 0 ? S3Limits.readerPause : S3Limits.silence
+        guard BootClock.now() - lastProgress >= limit else { return }
         guard let transfer, transfer.writes == 0 else { return context.close(promise: nil) }
         guard case .input? = transfer.next else { return }
         transfer.input.failure = S3Error(.requestTimeout, "The client sent nothing for 20 seconds.")

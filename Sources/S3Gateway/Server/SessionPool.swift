@@ -1,10 +1,13 @@
-// A session for each active access key. It connects with that client key, so the masters enforce
-// the key's directory, its rights, its expiry and its revocation.
+// The sessions of access keys. A key's own session connects with that key, so the masters enforce
+// its directory, its rights, its expiry and its revocation. Each takes threads and connections, so
+// only a few keys get one. The others, and all keys for a prefix, use the gateway's session: their
+// paths start at the key's directory, and each request asks the leader for the key (G18).
 //
 // Invariant: a session is closed only while no request uses it.
 
 import Base
 import Client
+import ClientAdmin
 import ClientSessions
 import Logging
 import MartletKit
@@ -19,12 +22,21 @@ final class SessionPool: Sendable {
     final class Lease {
         let store: ObjectStore
         let key: ClientKey
-        private let pool: SessionPool
+        /// Nil if the session is the gateway's.
+        private let pool: SessionPool?
+        private var confirmed = BootClock.now()
 
-        fileprivate init(_ store: ObjectStore, _ key: ClientKey, _ pool: SessionPool) {
+        fileprivate init(_ store: ObjectStore, _ key: ClientKey, _ pool: SessionPool?) {
             (self.store, self.key, self.pool) = (store, key, pool)
         }
-        deinit { pool.release(key.id) }
+        deinit { pool?.release(key.id) }
+
+        /// Ends a long request whose key is no longer valid, unless the masters would do that.
+        func confirm(within age: Interval) throws {
+            guard pool == nil, BootClock.now() - confirmed >= age else { return }
+            _ = try validKey(key.id, store.fileSystem)
+            confirmed = BootClock.now()
+        }
 
         /// Whether the masters refuse even what every valid key may ask.
         var isRevoked: Bool {
@@ -36,13 +48,19 @@ final class SessionPool: Sendable {
             }
         }
     }
+    /// The request must be repeated with `needsSession`.
+    struct SessionNeeded: Error {}
 
     private struct Session {
         let fileSystem: FileSystem
         let ring: KeyRing
         let key: ClientKey
-        var store: ObjectStore
-        var scoped: Instant
+    }
+    /// What is kept of an active key between its requests.
+    private struct Place {
+        var scope: BucketScope
+        var found: Instant
+        let removals: RemovalCounter
     }
     private enum Status {
         case connecting
@@ -65,6 +83,7 @@ final class SessionPool: Sendable {
     private let root: BucketRoot
     private let names: NameCache
     private let entries = Monitor<[UInt64: Entry]>([:])
+    private let places = Mutex<[UInt64: Place]>([:])
 
     init(_ target: CellTarget, _ options: ClientOptions, _ root: BucketRoot, _ names: NameCache) {
         (self.target, self.options, self.root, self.names) = (target, options, root, names)
@@ -72,19 +91,59 @@ final class SessionPool: Sendable {
 
     var count: Int { entries.withLock { $0.count } }
 
-    func lease(_ id: UInt64) throws -> Lease {
-        var session = try acquire(id)
-        do {
-            if BootClock.now() - session.scoped > Self.scopeLifetime {
-                session.store.scope = try root.scope(of: session.key)
-                session.scoped = BootClock.now()
-                entries.withLock { $0[id]?.status = .ready(session) }
-            }
-        } catch {
-            release(id)
-            throw error
+    func lease(_ id: UInt64, needsSession: Bool = false) throws -> Lease {
+        let own = root.store.fileSystem
+        if let lease = try ownLease(id, own.ownKey == nil ? .existing : .any) { return lease }
+        let key = try Self.validKey(id, own)
+        var store = try store(for: key, in: own)
+        if store.scope.prefix != nil {
+            store.snapshotRefusal = S3Error(.accessDenied, "A key for a prefix has no snapshots.")
+        } else if let lease = try ownLease(id, needsSession ? .any : .free) {
+            return lease
+        } else {
+            store.snapshotRefusal = SessionNeeded()
         }
-        return Lease(session.store, session.key, self)
+        store.origin = key.root
+        return Lease(store, key, nil)
+    }
+
+    private static func validKey(_ id: UInt64, _ own: FileSystem) throws -> ClientKey {
+        guard let key = try own.admin.key(id), !key.hasEnded(at: try own.admin.now()) else {
+            throw AccessKeys.unknown
+        }
+        return key
+    }
+
+    private func ownLease(_ id: UInt64, _ choice: Choice) throws -> Lease? {
+        guard let session = try acquire(id, choice) else { return nil }
+        var lease: Lease?
+        defer { if lease == nil { release(id) } }
+        let store = try store(for: session.key, in: session.fileSystem)
+        // A key's directory may have been moved into a bucket.
+        if store.scope.prefix == nil { lease = Lease(store, session.key, self) }
+        return lease
+    }
+
+    private func store(for key: ClientKey, in fileSystem: FileSystem) throws -> ObjectStore {
+        guard let owner = key.owner else {
+            throw S3Error(.invalidAccessKey, "The key was created without `--s3 USER:GROUP`.")
+        }
+        let (now, known) = (BootClock.now(), places.withLock { $0[key.id] })
+        let place: Place
+        if let known, now - known.found <= Self.scopeLifetime {
+            place = known
+        } else {
+            let removals = RemovalCounter(user: owner.user, first: .random(in: 0 ... .max))
+            place = Place(
+                scope: try root.scope(of: key), found: now, removals: known?.removals ?? removals)
+            places.withLock { $0[key.id] = place }
+        }
+        var store = ObjectStore(
+            fileSystem, as: Credentials(user: owner.user, group: owner.group), scope: place.scope,
+            names: names, removals: place.removals, random: { .random(in: 0 ... .max) })
+        store.umask = owner.umask
+        if root.store.fileSystem.ownKey == nil { store.steward = root.store.fileSystem }
+        return store
     }
 
     private func release(_ id: UInt64) {
@@ -95,8 +154,16 @@ final class SessionPool: Sendable {
         }
     }
 
-    private func acquire(_ id: UInt64) throws -> Session {
-        var evicted: Entry?
+    private enum Choice {
+        case existing
+        /// Connects if the pool has room.
+        case free
+        /// Closes an idle session if necessary.
+        case any
+    }
+
+    private func acquire(_ id: UInt64, _ choice: Choice) throws -> Session? {
+        var (evicted, connects): (Entry?, Bool) = (nil, false)
         // A connection attempt has a deadline, which bounds this wait.
         let found = entries.wait { entries -> Result<Session?, S3Error>? in
             switch entries[id]?.status {
@@ -108,16 +175,18 @@ final class SessionPool: Sendable {
                 return .failure(error)
             case .failed?, nil:
                 entries[id] = nil
-                if entries.count >= Self.limit {
+                let isFull = entries.count >= Self.limit
+                if choice == .existing || choice == .free && isFull { return .success(nil) }
+                if isFull {
                     let idle = entries.filter { $1.users == 0 }.min { $0.1.used < $1.1.used }
                     guard let idle else { return .failure(Self.busy) }
                     evicted = entries.removeValue(forKey: idle.key)
                 }
-                entries[id] = Entry()
+                (entries[id], connects) = (Entry(), true)
                 return .success(nil)
             }
         }
-        if let session = try found.get() { return session }
+        guard connects else { return try found.get() }
         if let evicted { Self.close(evicted) }
         do {
             let session = try connect(id)
@@ -131,7 +200,7 @@ final class SessionPool: Sendable {
     }
 
     private static let busy = S3Error(
-        .slowDown, "\(limit) other access keys are active on this gateway; try again.")
+        .slowDown, "Only \(limit) access keys can read snapshots at the same time; try again.")
 
     private func keys(of id: UInt64) -> [CellKey] {
         target.keys.all.map { key in
@@ -143,13 +212,11 @@ final class SessionPool: Sendable {
         let ring = KeyRing(keys(of: id))
         let fileSystem = try Self.connect(
             CellTarget(cell: target.cell, keys: ring, masters: target.masters), options)
-        do {
-            guard let key = fileSystem.ownKey else { throw AccessKeys.unknown }
-            return try session(fileSystem, ring, key)
-        } catch {
+        guard let key = fileSystem.ownKey else {
             fileSystem.close()
-            throw error
+            throw AccessKeys.unknown
         }
+        return Session(fileSystem: fileSystem, ring: ring, key: key)
     }
 
     private static func connect(_ target: CellTarget, _ options: ClientOptions) throws -> FileSystem
@@ -171,20 +238,6 @@ final class SessionPool: Sendable {
         }
     }
 
-    private func session(_ fileSystem: FileSystem, _ ring: KeyRing, _ key: ClientKey) throws
-        -> Session
-    {
-        guard let owner = key.owner else {
-            throw S3Error(.invalidAccessKey, "The key was created without `--s3 USER:GROUP`.")
-        }
-        var store = ObjectStore(
-            fileSystem, as: Credentials(user: owner.user, group: owner.group),
-            scope: try root.scope(of: key), names: names, random: { .random(in: 0 ... .max) })
-        if root.store.fileSystem.ownKey == nil { store.steward = root.store.fileSystem }
-        return Session(
-            fileSystem: fileSystem, ring: ring, key: key, store: store, scoped: BootClock.now())
-    }
-
     private static func close(_ entry: Entry) {
         if case .ready(let session) = entry.status { session.fileSystem.close() }
     }
@@ -199,6 +252,7 @@ final class SessionPool: Sendable {
     /// Closes the sessions that have been unused for long, or with `all`, every unused one.
     func closeIdle(all: Bool = false) {
         let now = BootClock.now()
+        places.withLock { $0 = $0.filter { now - $1.found <= Self.idleTime } }
         let idle = entries.withLock { entries in
             let idle = entries.filter { $1.users == 0 && (all || now - $1.used > Self.idleTime) }
             for id in idle.keys { entries[id] = nil }

@@ -5,11 +5,16 @@ import Client
 import MartletKit
 import S3Protocol
 
-/// An XML document in an extended attribute of a bucket.
+/// A document in an extended attribute of a bucket.
 enum BucketDocument: String {
-    case tags, cors
+    case tags, cors, policy, lifecycle
 
-    var attribute: [UInt8] { StoredRecord.attribute + ".\(rawValue)".utf8 }
+    /// Whoever may write to a directory can set its `user` attributes. Only root can set those that
+    /// open or remove objects (G16).
+    var needsRoot: Bool { self == .policy || self == .lifecycle }
+    var attribute: [UInt8] {
+        Array("\(needsRoot ? "security" : "user").martlet.s3.\(rawValue)".utf8)
+    }
 }
 
 extension ObjectStore {
@@ -20,9 +25,7 @@ extension ObjectStore {
     /// The directory of the buckets; nil if the key is limited to one bucket.
     private func root() throws -> Attributes? {
         guard case .all(let path) = scope else { return nil }
-        let trail = try fileSystem.publisher.describe(
-            path: path, from: .root, attribute: StoredRecord.attribute
-        ).trail
+        let trail = try trail(to: path).trail
         guard trail.count > path.count, trail[path.count].attributes.kind == .directory else {
             throw S3Error(.serviceUnavailable, "The gateway's --root is gone; create it again.")
         }
@@ -30,34 +33,44 @@ extension ObjectStore {
     }
 
     /// All buckets, in the order of their names.
-    package func buckets() throws -> [(name: [UInt8], attributes: Attributes)] {
-        if case .single(let name) = scope { return [(name, try bucket(name).attributes)] }
+    package func buckets(attribute: [UInt8] = StoredRecord.attribute) throws -> [(
+        name: [UInt8], directory: Description
+    )] {
+        switch scope {
+        case .single(let name), .part(let name, _, _):
+            return [(name, try walk([], in: name, attribute: attribute).trail[0])]
+        case .all: break
+        }
         guard let root = try root() else { return [] }
         try caller.require([.read, .search], on: root)
-        var found: [(name: [UInt8], attributes: Attributes)] = []
+        var found: [(name: [UInt8], directory: Description)] = []
         try readPages(of: root.inode) { entries in
             let names = entries.filter { $0.kind == .directory }.map(\.name)
                 .filter(ObjectPath.isBucket)
-            for case (let name, let bucket?) in zip(names, try describe(names, in: root.inode)) {
-                found.append((name, bucket.attributes))
+            let described = try describe(names, in: root.inode, attribute: attribute)
+            for case (let name, let bucket?) in zip(names, described) {
+                found.append((name, bucket))
             }
             return true
         }
         return found.sorted { $0.name.lexicographicallyPrecedes($1.name) }
     }
 
-    /// Succeeds if the bucket exists and the caller may write to it.
-    package func createBucket(_ name: [UInt8], location: String = "") throws {
+    /// Returns false if the bucket exists and the caller may write to it.
+    @discardableResult package func createBucket(_ name: [UInt8], location: String = "") throws
+        -> Bool
+    {
         let taken = S3Error(.bucketAlreadyExists, "The name is in use; choose another one.")
-        try retrying {
+        return try retrying {
             do {
-                return try caller.require([.write, .search], on: try bucket(name).attributes)
+                try requireOfBucket([.write, .search], try bucket(name).attributes)
+                return false
             } catch FileError.accessDenied {
                 throw taken
             } catch let error as S3Error where error.code == .noSuchBucket {
                 try ObjectPath.checkNew(bucket: name)
             }
-            guard let root = try root() else { return }
+            guard let root = try root() else { return false }
             if let other = try describe([name], in: root.inode)[0],
                 other.attributes.kind != .directory
             {
@@ -67,7 +80,13 @@ extension ObjectStore {
             let value = location.isEmpty ? nil : StoredRecord.bucket(location: location).bytes
             let directory = NewDirectory(name: name, mode: 0o777, value: value)
             _ = try fileSystem.publisher.publish(nil, publication(in: root, creating: [directory]))
+            return true
         }
+    }
+
+    /// A key for a prefix needs no right to its bucket, of which it sees only that prefix.
+    func requireOfBucket(_ wanted: Rights, _ bucket: Attributes) throws {
+        if scope.prefix == nil { try caller.require(wanted, on: bucket) }
     }
 
     /// Also discards the uploads of a bucket that has no objects.
@@ -84,7 +103,8 @@ extension ObjectStore {
             }
             let notEmpty = S3Error(
                 .bucketNotEmpty,
-                "The bucket is not empty. It may have files that only a mount can see.")
+                "The bucket is not empty. It may have files that only a mount can see, or the "
+                    + "directory of a client key.")
             guard try list(name, ListingPage(limit: 1)).count == 0,
                 try removeUnusedEntries(of: bucket, except: ObjectPath.uploads)
             else { throw notEmpty }
@@ -97,28 +117,51 @@ extension ObjectStore {
     }
 
     func document(_ document: BucketDocument, of name: [UInt8]) throws -> [UInt8]? {
-        let bucket = try bucket(name).attributes
-        try caller.require(.read, on: bucket)
-        return try attribute(document.attribute, of: bucket.inode)
+        guard scope.prefix == nil else { throw Self.outsideKey }
+        let bucket = try walk([], in: name, attribute: document.attribute).trail[0]
+        try caller.require(.read, on: bucket.attributes)
+        return bucket.value
     }
 
-    /// Nil removes the document. Only the owner of a bucket may change it.
-    func setDocument(_ document: BucketDocument, of name: [UInt8], to value: [UInt8]?) throws {
+    /// Rules that a mount has made invalid count as absent.
+    func rules(of bucket: [UInt8]) throws -> CORSRules? {
+        try document(.cors, of: bucket).flatMap { try? CORSRules(document: $0) }
+    }
+    func policy(of bucket: [UInt8]) throws -> BucketPolicy? {
+        try walk([], in: bucket, attribute: BucketDocument.policy.attribute).trail[0].value
+            .flatMap { try? BucketPolicy(document: $0, bucket: bucket) }
+    }
+
+    func configurableBucket(_ name: [UInt8]) throws -> Attributes {
         let bucket = try bucket(name).attributes
+        guard scope.prefix == nil else { throw Self.outsideKey }
         guard caller.owns(bucket) else {
             throw S3Error(.accessDenied, "Only the owner of a bucket can configure it.")
         }
-        if let value {
-            guard value.count <= Limits.attributeValue else {
-                throw S3Error(.messageTooLong, "The configuration is limited to 64 KiB.")
-            }
-            return try fileSystem.setExtendedAttribute(
-                bucket.inode, document.attribute, value, flags: [])
+        return bucket
+    }
+
+    /// Nil removes the document.
+    func setDocument(_ document: BucketDocument, of name: [UInt8], to value: [UInt8]?) throws {
+        let bucket = try configurableBucket(name)
+        let writer = document.needsRoot ? steward ?? fileSystem : fileSystem
+        guard value?.count ?? 0 <= Limits.attributeValue else {
+            throw S3Error(.messageTooLong, "The configuration is limited to 64 KiB.")
+        }
+        if value == nil, try attribute(document.attribute, of: bucket.inode) == nil { return }
+        guard !document.needsRoot || writer.ownKey?.squashesRoot != true else {
+            throw S3Error(
+                .accessDenied,
+                "This needs a gateway with the cell key, or with a key that has --no-root-squash.")
         }
         do {
-            try fileSystem.removeExtendedAttribute(bucket.inode, document.attribute)
+            if let value {
+                try writer.setExtendedAttribute(bucket.inode, document.attribute, value, flags: [])
+            } else {
+                try writer.removeExtendedAttribute(bucket.inode, document.attribute)
+            }
         } catch FileError.noAttribute {
-            // There was none to remove.
+            // Another request has removed it.
         }
     }
 }

@@ -25,7 +25,7 @@ package final class ObjectCopy {
         content?.upload = nil
         guard writer.cursor != nil || info.size == 0 else { throw S3Error.contentOfDirectory }
         // A key that is limited to the source's bucket may still have permits for its chunks (V10).
-        let age = store.fileSystem.now - info.attributes.changed
+        let age = try store.now() - info.attributes.changed
         let mayShare = !crossesBuckets || age > Limits.permitTime * 2
         if let file = source.file, let target = writer.cursor?.file, !needsChecksum, mayShare,
             info.size >= store.tuning.frozenSize, try Self.clone(file, into: target)
@@ -61,15 +61,5 @@ package final class ObjectCopy {
         try source?.file.requireUnchanged()
         if let digests = digester?.finish() { content = ObjectContent(digests) }
         return try writer.finish(content: content)
-    }
-}
-
-extension StoredFile {
-    /// Throws if a mount has written to the file since it was opened.
-    func requireUnchanged() throws {
-        let now = try fileSystem.attributes(handle.inode)
-        guard now.size == attributes.size, now.modified == attributes.modified else {
-            throw Self.changed
-        }
     }
 }

@@ -8,11 +8,17 @@ import MartletKit
 package import S3Protocol
 
 extension ObjectStore {
-    /// Fills a page. It omits the directories below the prefix that the caller may not list.
+    /// Fills a page. It omits the directories below the prefix that the caller may not list. A file
+    /// that the caller may not read has no digests, and an anonymous caller does not see it.
     package func list(_ bucket: [UInt8], _ page: ListingPage<ObjectInfo>) throws
         -> ListingPage<ObjectInfo>
     {
-        let key = Array(page.prefix[..<((page.prefix.lastIndex(of: .slash) ?? -1) + 1)])
+        var key = Array(page.prefix[..<((page.prefix.lastIndex(of: .slash) ?? -1) + 1)])
+        if let own = scope.prefix?.flatMap({ $0 + [.slash] }), own.starts(with: page.prefix) {
+            key = own
+        } else if key.isEmpty, scope.prefix != nil {
+            throw Self.outsideKey
+        }
         guard let path = try? ObjectPath(ObjectAddress(bucket: bucket, key: key)) else {
             // No key has this prefix, but the bucket must exist.
             _ = try self.bucket(bucket)
@@ -43,7 +49,6 @@ private struct ObjectLister {
         if !key.isEmpty, let object = ObjectInfo(directory) { page.add(key, object) }
         guard !directory.isEmpty, !page.isDone else { return }
         do {
-            try store.caller.require([.read, .search], on: directory.attributes)
             try visitEntries(of: directory.attributes.inode, key: key)
         } catch FileError.stale, FileError.notFound {
             // The directory has been removed meanwhile.
@@ -74,15 +79,18 @@ private struct ObjectLister {
             names = (names + found).filter(ObjectPath.isVisible)
             let descriptions = try store.describe(names, in: directory)
             store.names.noteMissing(descriptions.count { $0 == nil }, in: directory, of: store)
+            let closed = try store.closed(among: names, descriptions, in: directory)
             for case (let name, let entry?) in zip(names, descriptions) where !page.isDone {
-                let key = path + name
+                let (key, isClosed) = (path + name, closed.contains(name))
                 while let next = waiting.last, next.key.lexicographicallyPrecedes(key) {
                     try visit(waiting.removeLast().directory, key: next.key)
                 }
                 if entry.attributes.kind == .directory {
-                    waiting.append((key + [.slash], entry))
-                } else if key.count <= S3Limits.key, let object = ObjectInfo(entry) {
-                    page.add(key, object)
+                    if !isClosed { waiting.append((key + [.slash], entry)) }
+                } else if key.count <= S3Limits.key, let object = ObjectInfo(entry),
+                    !(isClosed && store.isAnonymous)
+                {
+                    page.add(key, isClosed ? object.withoutDigests : object)
                 }
             }
             if found.count == batch, let last = found.last {

@@ -1,9 +1,10 @@
 // DeleteObject, and the removal of the directories that it leaves empty.
 //
 // Invariant: a directory is removed without a request for its own key only if it is implicit, and
-// only on the condition that it has not changed since that was seen (G9).
+// only on the condition that it has not changed since that was seen. The directory of a client key
+// is never removed (G9).
 
-import Base
+package import Base
 import Client
 import FileTree
 import MartletKit
@@ -13,7 +14,7 @@ import Synchronization
 
 /// Groups deletions for `martlet deleted restore --last`, as a mount does: a removal ends with a
 /// write or a pause.
-final class RemovalCounter: Sendable {
+package final class RemovalCounter: Sendable {
     private let user: UInt32
     /// `last` is nil if the removal has ended.
     private let state: Mutex<(number: UInt32, last: Instant?)>
@@ -44,26 +45,48 @@ extension ObjectStore {
     package func delete(_ address: ObjectAddress, if conditions: Preconditions = Preconditions())
         throws
     {
-        let path = try ObjectPath(address)
-        let mayLeaveEmpty = try retrying {
-            let location = try locate(path)
-            guard let object = location.object, let name = path.names.last else { return false }
-            try conditions.requireForWrite(of: object)
-            try caller.requireChange(in: location.parent, of: object.attributes)
-            if object.isDirectory, location.target?.isEmpty == false {
-                guard conditions.isEmpty else {
-                    throw S3Error.unsupported("A condition on the key of a directory with entries")
-                }
-                // The directory stays for its entries, and goes with the last of them.
-                try store(.implicitDirectory, in: object.attributes)
+        do {
+            try remove(try existingPath(address), isConditional: !conditions.isEmpty) { object in
+                try conditions.requireForWrite(of: object)
                 return true
             }
-            try fileSystem.publisher.remove(
-                location.parent.inode, name, if: .unchanged(object.attributes),
-                by: removals.continued())
-            return path.names.count > 1
+        } catch let error as S3Error where error.code == .noSuchKey {
+            // No object can have this key.
         }
-        if mayLeaveEmpty { try prune(path) }
+    }
+
+    /// Removes the object that has the key now, if that one has expired (G17).
+    @discardableResult package func expire(
+        _ address: ObjectAddress, by rules: LifecycleRules, now: Timestamp
+    ) throws -> Bool {
+        try remove(try ObjectPath(address), isConditional: true) {
+            rules.hasExpired($0, at: address.key, now: now)
+        }
+    }
+
+    /// Returns whether there was an object that `isDue` has selected.
+    @discardableResult private func remove(
+        _ path: ObjectPath, isConditional: Bool, where isDue: (ObjectInfo) throws -> Bool
+    ) throws -> Bool {
+        let isRemoved = try retrying {
+            let location = try locate(path)
+            guard let object = location.object, let name = path.names.last, try isDue(object) else {
+                return false
+            }
+            try caller.requireChange(in: location.parent, of: object.attributes)
+            do {
+                if object.isDirectory, location.target?.isEmpty == false { throw FileError.inUse }
+                try fileSystem.publisher.remove(
+                    location.parent.inode, name, if: .unchanged(object.attributes),
+                    by: removals.continued(), sparesKeys: object.isDirectory)
+            } catch FileError.inUse {
+                // The directory stays for its entries, its key or its volume, but is no object.
+                try mark(location, as: .implicitDirectory, ifUnchanged: isConditional)
+            }
+            return true
+        }
+        if isRemoved { try prune(path) }
+        return isRemoved
     }
 
     /// Removes the empty implicit directories of a path, from the deepest one up.
@@ -92,7 +115,8 @@ extension ObjectStore {
         }
         do {
             guard let inherited = try list(AccessList.standard, of: parent) else {
-                return directory.mode & 0o1777 == 0o755 && !directory.flags.contains(.accessList)
+                return directory.mode & 0o1777 == 0o777 & ~umask
+                    && !directory.flags.contains(.accessList)
             }
             // A list of only the three classes leaves no access ACL.
             return try list(AccessList.standard, of: directory) == inherited
@@ -119,7 +143,8 @@ extension ObjectStore {
             guard let current else { return true }
             guard current.isImplicitDirectory else { return false }
             try fileSystem.publisher.remove(
-                parent.inode, name, if: .unchanged(current.attributes), by: removals.continued())
+                parent.inode, name, if: .unchanged(current.attributes), by: removals.continued(),
+                sparesKeys: true)
             return true
         } catch FileError.notFound {
             return true

@@ -4,18 +4,23 @@
 // The store keeps no state that another gateway would need. Each change of an object is a single
 // `publish` or `remove`, whose condition the masters check (G7).
 
-import Base
+package import Base
 package import Client
+import ClientAdmin
 import ClientSessions
 package import MartletKit
 package import S3Protocol
 
-/// Where the buckets are, as seen from the root directory of a session.
+/// Where the buckets are, as seen from the directory of a key.
 package enum BucketScope: Hashable, Sendable {
     /// They are the subdirectories of this path.
     case all(root: [[UInt8]])
-    /// The session's root is the only bucket.
+    /// The key's directory is the only bucket.
     case single(name: [UInt8])
+    /// The key's directory has the path `prefix` in a bucket.
+    case part(name: [UInt8], bucket: InodeID, prefix: [[UInt8]])
+
+    var prefix: [[UInt8]]? { if case .part(_, _, let prefix) = self { prefix } else { nil } }
 }
 
 package struct ObjectStore: Sendable {
@@ -31,43 +36,76 @@ package struct ObjectStore: Sendable {
     private static let attempts = 64
 
     let caller: CallerContext
-    var scope: BucketScope
+    let scope: BucketScope
+    /// The directory of the key, if the session is not that key's.
+    var origin = InodeID.root
+    var umask = ClientKey.Owner.usualUmask
+    /// What a path into a snapshot throws. Only the masters know whether a key may see it.
+    var snapshotRefusal: (any Error)?
     let names: NameCache
     let tuning: Tuning
     let random: @Sendable () -> UInt64
     let removals: RemovalCounter
-    /// A client with the cell key. It creates a bucket's directory for uploads if the caller may
-    /// write only further down.
+    /// A client with the cell key. It stores the documents that only root may write, and creates a
+    /// bucket's directory for uploads if the caller may write only further down.
     var steward: FileSystem?
     var fileSystem: FileSystem { caller.fileSystem }
 
     package init(
         _ fileSystem: FileSystem, as credentials: Credentials, scope: BucketScope, names: NameCache,
-        tuning: Tuning = Tuning(), random: @escaping @Sendable () -> UInt64
+        tuning: Tuning = Tuning(), removals: RemovalCounter? = nil,
+        random: @escaping @Sendable () -> UInt64 = { .random(in: 0 ... .max) }
     ) {
         caller = CallerContext(fileSystem: fileSystem, credentials: credentials)
         (self.scope, self.names, self.tuning, self.random) = (scope, names, tuning, random)
-        removals = RemovalCounter(user: credentials.user, first: random())
+        self.removals = removals ?? RemovalCounter(user: credentials.user, first: random())
+    }
+
+    static let lostDirectory = S3Error(
+        .accessDenied, "The access key's directory has been removed; create a new key.")
+    static let outsideKey = S3Error(
+        .accessDenied, "This access key is limited to another bucket or prefix.")
+
+    /// Describes a path from the key's directory, as far as it exists.
+    func trail(
+        to path: [[UInt8]], attribute: [UInt8] = StoredRecord.attribute, opens: Bool = false
+    ) throws -> (trail: [Description], file: StoredFile?) {
+        let start = if case .part(_, let bucket, _) = scope { bucket } else { origin }
+        do {
+            let (trail, open) = try fileSystem.publisher.describe(
+                path: path, from: start, attribute: attribute, opens: opens)
+            let file = open.map { StoredFile($0, trail[trail.count - 1], in: fileSystem) }
+            if let snapshotRefusal, trail.contains(where: \.attributes.inode.isHistorical) {
+                throw snapshotRefusal
+            }
+            return (trail, file)
+        } catch FileError.stale {
+            throw Self.lostDirectory
+        }
     }
 
     /// Follows `names` from a bucket, as far as they exist. The trail starts with the bucket.
-    func walk(_ names: [[UInt8]], in bucket: [UInt8], opens: Bool = false) throws -> (
-        trail: [Description], file: StoredFile?
-    ) {
-        let above: [[UInt8]]
+    func walk(
+        _ names: [[UInt8]], in bucket: [UInt8], attribute: [UInt8] = StoredRecord.attribute,
+        opens: Bool = false
+    ) throws -> (trail: [Description], file: StoredFile?) {
+        var above: [[UInt8]] = []
         switch scope {
         case .all(let root): above = root + [bucket]
-        case .single(let name):
-            guard name == bucket else {
-                throw S3Error(.accessDenied, "This access key is limited to another bucket.")
-            }
-            above = []
+        case .single(let name), .part(let name, _, _):
+            guard name == bucket else { throw Self.outsideKey }
         }
-        let (trail, open) = try fileSystem.publisher.describe(
-            path: above + names, from: .root, attribute: StoredRecord.attribute, opens: opens)
-        let file = open.map { StoredFile($0, trail[trail.count - 1].attributes, in: fileSystem) }
-        // The root of the buckets is the first directory whose permissions apply.
-        for entry in trail.prefix(above.count + names.count).dropFirst(max(0, above.count - 1))
+        let prefix = scope.prefix ?? []
+        guard names.isEmpty || names.starts(with: prefix) else { throw Self.outsideKey }
+        let (trail, file) = try trail(to: above + names, attribute: attribute, opens: opens)
+        if !prefix.isEmpty, !names.isEmpty,
+            trail.dropFirst(prefix.count).first?.attributes.inode != origin
+        {
+            throw S3Error(.accessDenied, "The access key's directory has been moved or removed.")
+        }
+        // Permissions apply from the root of the buckets on, or from the key's directory.
+        let first = max(prefix.count, above.count - 1)
+        for entry in trail.prefix(above.count + names.count).dropFirst(first)
         where entry.attributes.kind == .directory {
             try caller.require(.search, on: entry.attributes)
         }
@@ -76,6 +114,9 @@ package struct ObjectStore: Sendable {
         }
         return (Array(trail[above.count...]), file)
     }
+
+    /// The cell's date. Only a session knows it, so this may open one.
+    func now() throws -> Timestamp { try fileSystem.admin.now() }
 
     func locate(_ path: ObjectPath) throws -> ObjectLocation {
         ObjectLocation(path: path, trail: try walk(path.names, in: path.bucket).trail)
@@ -96,7 +137,7 @@ package struct ObjectStore: Sendable {
     /// Creates a file without a name, with the group and the ACL that a file in `directory` gets.
     func createFile(in directory: Attributes) throws -> StoredFile {
         let (file, attributes) = try fileSystem.create(
-            directory.inode, [], mode: 0o666, umask: 0o022, user: caller.credentials.user,
+            directory.inode, [], mode: 0o666, umask: umask, user: caller.credentials.user,
             group: caller.credentials.group, exclusive: true,
             options: OpenOptions(read: true, write: true))
         return StoredFile(file, attributes, in: fileSystem)
@@ -114,14 +155,16 @@ package struct ObjectStore: Sendable {
     {
         Publication(
             parent: parent.inode, directories: directories, user: caller.credentials.user,
-            group: caller.credentials.group, umask: 0o022, attribute: StoredRecord.attribute)
+            group: caller.credentials.group, umask: umask, attribute: StoredRecord.attribute)
     }
 
-    func describe(_ names: [[UInt8]], in directory: InodeID) throws -> [Description?] {
+    func describe(
+        _ names: [[UInt8]], in directory: InodeID, attribute: [UInt8] = StoredRecord.attribute
+    ) throws -> [Description?] {
         try stride(from: 0, to: names.count, by: Limits.directoryPage).flatMap { start in
             try fileSystem.publisher.describe(
                 Array(names.dropFirst(start).prefix(Limits.directoryPage)), in: directory,
-                attribute: StoredRecord.attribute)
+                attribute: attribute)
         }
     }
 
@@ -148,14 +191,25 @@ package struct ObjectStore: Sendable {
     }
 
     package func info(of address: ObjectAddress) throws -> ObjectInfo {
-        try readable(try locate(try ObjectPath(address)).object)
+        try readable(try locate(try existingPath(address)).object)
     }
 
     /// Opens an object. A key that ends in a slash has no file.
     package func open(_ address: ObjectAddress) throws -> (info: ObjectInfo, file: StoredFile?) {
-        let path = try ObjectPath(address)
+        let path = try existingPath(address)
         let (trail, file) = try walk(path.names, in: path.bucket, opens: !path.isDirectory)
         return (try readable(ObjectLocation(path: path, trail: trail).object), file)
+    }
+
+    /// Throws NoSuchKey for a key that no object can have.
+    func existingPath(_ address: ObjectAddress) throws -> ObjectPath {
+        do throws(S3Error) {
+            return try ObjectPath(address)
+        } catch {
+            guard address.key.count <= S3Limits.key else { throw error }
+            _ = try bucket(address.bucket)
+            throw S3Error.noSuchKey
+        }
     }
 
     private func readable(_ object: ObjectInfo?) throws -> ObjectInfo {
@@ -166,7 +220,7 @@ package struct ObjectStore: Sendable {
 
     package func setTags(_ tags: TagSet, of address: ObjectAddress) throws {
         try retrying {
-            guard let object = try locate(try ObjectPath(address)).object else {
+            guard let object = try locate(try existingPath(address)).object else {
                 throw S3Error.noSuchKey
             }
             try caller.require(.write, on: object.attributes)
@@ -179,6 +233,16 @@ package struct ObjectStore: Sendable {
     func store(_ record: StoredRecord, in inode: Attributes) throws {
         try fileSystem.setExtendedAttribute(
             inode.inode, StoredRecord.attribute, record.bytes, flags: [])
+    }
+
+    /// Gives the existing directory of a key a record; with `ifUnchanged`, only as it was found.
+    func mark(_ location: ObjectLocation, as record: StoredRecord, ifUnchanged: Bool) throws {
+        guard let directory = location.target?.attributes, let name = location.path.names.last
+        else { throw FileError.notFound }
+        guard ifUnchanged else { return try store(record, in: directory) }
+        var change = publication(in: location.parent)
+        (change.name, change.value, change.condition) = (name, record.bytes, .unchanged(directory))
+        _ = try fileSystem.publisher.publish(nil, change)
     }
 }
 

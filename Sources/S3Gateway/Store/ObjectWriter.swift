@@ -91,7 +91,7 @@ struct Destination {
     private func attempt(
         _ file: StoredFile?, _ size: UInt64, _ record: ObjectRecord, _ staging: Staging?
     ) throws -> ObjectInfo {
-        let (names, now) = (location.path.names, store.fileSystem.now)
+        let (names, now) = (location.path.names, try store.now())
         var record = record
         record.content?.modified = now
         let value = StoredRecord.object(record).bytes
@@ -111,10 +111,7 @@ struct Destination {
             publication.freezes = size >= store.tuning.frozenSize
             (publication.staged, publication.remover) = (staging?.place, store.removals.single())
         } else if let directory = location.target?.attributes {
-            guard conditions.isEmpty else {
-                throw S3Error.unsupported("A condition on the key of an existing directory")
-            }
-            try store.store(.object(record), in: directory)
+            try store.mark(location, as: .object(record), ifUnchanged: !conditions.isEmpty)
             return ObjectInfo(directory, record)
         } else {
             publication.directories.append(NewDirectory(name: name, mode: 0o777, value: value))

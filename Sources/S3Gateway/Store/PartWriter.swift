@@ -73,7 +73,7 @@ package final class PartWriter: ContentWriter {
         var publication = store.publication(in: upload.directory)
         (publication.name, publication.value) = (name, StoredRecord.part(record).bytes)
         (publication.size, publication.keepsReplaced) = (slot == nil ? digests.size : 0, false)
-        publication.modified = store.fileSystem.now
+        publication.modified = try store.now()
         try Upload.whileOpen {
             let data = slot == nil ? nil : cursor.file.handle
             if let data { try store.fileSystem.flush(data) }

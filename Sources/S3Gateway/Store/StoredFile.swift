@@ -12,10 +12,16 @@ package final class StoredFile {
     let handle: OpenFile
     /// As of the open.
     let attributes: Attributes
+    /// Known for a file that was opened by its path.
+    private var contentVersion: UInt32 = 0
     let fileSystem: FileSystem
 
     init(_ handle: OpenFile, _ attributes: Attributes, in fileSystem: FileSystem) {
         (self.handle, self.attributes, self.fileSystem) = (handle, attributes, fileSystem)
+    }
+    convenience init(_ handle: OpenFile, _ description: Description, in fileSystem: FileSystem) {
+        self.init(handle, description.attributes, in: fileSystem)
+        contentVersion = description.contentVersion
     }
     deinit { fileSystem.release(handle) }
 
@@ -27,6 +33,16 @@ package final class StoredFile {
         guard try fileSystem.read(handle, at: offset, into: buffer) == buffer.count else {
             throw Self.changed
         }
+    }
+
+    /// Throws if a mount has written to the file since it was opened by its path.
+    func requireUnchanged() throws {
+        let now = try fileSystem.publisher.describe(
+            path: [], from: handle.inode, attribute: StoredRecord.attribute
+        ).trail[0]
+        guard now.attributes.size == attributes.size, now.contentVersion == contentVersion,
+            now.attributes.modified == attributes.modified
+        else { throw Self.changed }
     }
 
     /// Takes an exclusive lock until the file is released. Returns false if another owner has a

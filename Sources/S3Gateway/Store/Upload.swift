@@ -26,9 +26,10 @@ struct Upload {
 
     /// Finds an open upload of the caller.
     init(_ id: UploadID?, of address: ObjectAddress, in store: ObjectStore) throws {
-        let bucket = try ObjectPath(address).bucket
-        let trail = try store.walk([], in: bucket).trail
-        guard let id, !id.hasExpired(at: store.fileSystem.now) else { throw S3Error.noSuchUpload }
+        let path = try ObjectPath(address)
+        let trail = try store.walk(store.scope.prefix == nil ? [] : path.names, in: path.bucket)
+            .trail
+        guard let id, !id.hasExpired(at: try store.now()) else { throw S3Error.noSuchUpload }
         let found = try store.fileSystem.publisher.describe(
             path: [ObjectPath.uploads, id.name, Self.dataName], from: trail[0].attributes.inode,
             attribute: StoredRecord.attribute
@@ -158,7 +159,7 @@ extension ObjectStore {
             let (top, parent) = (location.trail[0].attributes, location.parent)
             // The file inherits from the object's directory, but must be in the bucket's volume.
             let data = try createFile(in: parent.volume == top.volume ? parent : top)
-            let id = UploadID(initiated: fileSystem.now, nonce: random())
+            let id = UploadID(initiated: try now(), nonce: random())
             let container = try describe([ObjectPath.uploads], in: top.inode)[0]?.attributes
             var directories = [
                 NewDirectory(name: id.name, mode: 0o700, value: StoredRecord.upload(record).bytes)
@@ -196,11 +197,13 @@ extension ObjectStore {
         -> [ListedUpload]
     {
         let top = try self.bucket(bucket).attributes
-        try caller.require(.read, on: top)
+        try requireOfBucket(.read, top)
+        let prefix = scope.prefix?.flatMap { $0 + [.slash] } ?? []
         var found: [ListedUpload] = []
         _ = try forEachUpload(in: top) { id, directory, _ in
             guard case .upload(let record)? = StoredRecord(directory.value),
-                isWanted(record.key, id), !id.hasExpired(at: fileSystem.now),
+                record.key.starts(with: prefix), isWanted(record.key, id),
+                !id.hasExpired(at: try now()),
                 caller.owns(directory.attributes) || caller.owns(top)
             else { return }
             var listed = record
@@ -222,18 +225,25 @@ extension ObjectStore {
     /// Removes expired uploads, and the remains of those whose gateway failed at their end.
     package func sweepUploads(in bucket: [UInt8]) throws {
         try discardUploads(in: bucket) { id, directory in
-            try id.hasExpired(at: fileSystem.now) || !isOpen(directory)
+            try id.hasExpired(at: now()) || !isOpen(directory.attributes)
+        }
+    }
+
+    func abortUploads(in bucket: [UInt8], by rules: LifecycleRules) throws {
+        try discardUploads(in: bucket) { id, directory in
+            guard case .upload(let record)? = StoredRecord(directory.value) else { return false }
+            return rules.aborts(id, of: record.key, now: try now())
         }
     }
 
     /// An upload in which a mount has left other files does not stop the removal of the rest.
-    func discardUploads(in bucket: [UInt8], where isDue: (UploadID, Attributes) throws -> Bool)
+    func discardUploads(in bucket: [UInt8], where isDue: (UploadID, Description) throws -> Bool)
         throws
     {
         var failure: S3Error?
         let container = try forEachUpload(in: try self.bucket(bucket).attributes) {
             id, directory, container in
-            guard try isDue(id, directory.attributes) else { return }
+            guard try isDue(id, directory) else { return }
             do {
                 try removeUpload(named: id.name, directory.attributes, in: container)
             } catch is S3Error {

@@ -9,6 +9,8 @@ package struct BodyPlan: Sendable {
     fileprivate enum Framing {
         case plain(sha256: [UInt8]?)
         case chunked(SignatureChain?, hasTrailer: Bool)
+        /// The parser is at the start of the file.
+        case form(FormParser, least: UInt64)
     }
     fileprivate let framing: Framing
     /// The length of the content, if the request declares it.
@@ -40,14 +42,26 @@ package struct BodyPlan: Sendable {
             tooLarge = S3Error(.messageTooLong, "The body of this request is limited to 4 MiB.")
         }
         guard length ?? 0 <= limit else { throw tooLarge }
-        md5 = try request["content-md5"].map { (text) throws(S3Error) in
-            guard let value = [UInt8](base64: text), value.count == 16 else {
-                throw S3Error(.invalidDigest, "Content-MD5 must be 16 bytes in Base64.")
-            }
-            return value
-        }
+        md5 = try Self.md5(of: request)
         // The checksum header of Complete is that of the object.
         if operation != .completeMultipartUpload { try readChecksum(of: request) }
+    }
+
+    init(_ request: S3Request, form: FormParser, sizes: (least: UInt64, most: UInt64))
+        throws(S3Error)
+    {
+        (framing, length, limit) = (.form(form, least: sizes.least), nil, sizes.most)
+        tooLarge = S3Error(.entityTooLarge, "The form allows a file of at most \(limit) bytes.")
+        md5 = try Self.md5(of: request)
+        try readChecksum(of: request)
+    }
+
+    private static func md5(of request: S3Request) throws(S3Error) -> [UInt8]? {
+        guard let text = request["content-md5"] else { return nil }
+        guard let value = [UInt8](base64: text), value.count == 16 else {
+            throw S3Error(.invalidDigest, "Content-MD5 must be 16 bytes in Base64.")
+        }
+        return value
     }
 
     private static func framing(of signed: SignedRequest) throws(S3Error) -> Framing {
@@ -105,6 +119,7 @@ package struct BodyDecoder: ~Copyable {
 
     private let plan: BodyPlan
     private var chunks: ChunkDecoder?
+    private var form: FormParser?
     private var sha256: ContentHasher?
     private var digester: ContentDigester
 
@@ -115,6 +130,7 @@ package struct BodyDecoder: ~Copyable {
         case .plain(let hash): if hash != nil { sha256 = ContentHasher(.sha256) }
         case .chunked(let chain, let hasTrailer):
             chunks = ChunkDecoder(chain: chain, hasTrailer: hasTrailer)
+        case .form(let parser, _): form = parser
         }
     }
 
@@ -126,12 +142,18 @@ package struct BodyDecoder: ~Copyable {
     package mutating func decode(
         _ input: UnsafeRawBufferPointer, _ receive: (UnsafeRawBufferPointer) throws -> Void
     ) throws {
-        guard case .chunked = plan.framing else {
-            sha256?.update(input)
-            return try accept(input, receive)
-        }
         var rest = input
-        while let data = try chunks?.next(from: &rest) { try accept(data, receive) }
+        switch plan.framing {
+        case .plain:
+            sha256?.update(input)
+            try accept(input, receive)
+        case .chunked:
+            while let data = try chunks?.next(from: &rest) { try accept(data, receive) }
+        case .form:
+            var parser = form.take()
+            try parser?.read(&rest) { try accept($0, receive) }
+            form = parser
+        }
     }
 
     private mutating func accept(
@@ -146,7 +168,11 @@ package struct BodyDecoder: ~Copyable {
 
     package mutating func finish() throws(S3Error) -> ContentDigests {
         let trailer = try chunks?.finish() ?? []
+        try form?.finish()
         let digests = digester.finish()
+        if case .form(_, let least) = plan.framing, digests.size < least {
+            throw S3Error(.entityTooSmall, "The form allows a file of at least \(least) bytes.")
+        }
         guard plan.length ?? digests.size == digests.size else { throw Self.wrongLength }
         if case .plain(let hash?) = plan.framing, sha256?.finish() != hash {
             throw S3Error(.contentHashMismatch, "The body does not match x-amz-content-sha256.")

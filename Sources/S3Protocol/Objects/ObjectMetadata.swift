@@ -46,6 +46,14 @@ package struct TagSet: Hashable, Sendable {
         try self.init(tags, limit: limit)
     }
 
+    /// The value of `x-amz-tagging`.
+    var header: String {
+        let pairs = tags.map { tag in
+            [tag.key, tag.value].map { String(utf8: $0.percentEncoded(keepingSlash: false)) }
+        }
+        return pairs.map { $0.joined(separator: "=") }.joined(separator: "&")
+    }
+
     package var response: S3Response {
         S3Response(document: "Tagging") { xml in
             xml.element("TagSet") { xml in
@@ -100,7 +108,26 @@ package struct ObjectMetadata: Hashable, Sendable {
             let others = codings.filter { $0 != "aws-chunked" }
             return others.isEmpty ? nil : HTTPField(name, others.joined(separator: ", "))
         }
+        // The HTTP parser has replaced such bytes, so they cannot be stored as they were sent.
+        if let field = headers.first(where: { $0.value.unicodeScalars.contains("\u{FFFD}") }) {
+            throw S3Error(.invalidArgument, "The header \(field.name) is not UTF-8; encode it.")
+        }
         try self.init(headers: headers, tags: try TagSet(of: request))
+    }
+
+    /// What still holds after the content has changed. Tools keep the mtime and the MD5 of their
+    /// file in the user metadata.
+    var outlivingContent: ObjectMetadata {
+        var kept = self
+        kept.headers.removeAll {
+            $0.name.hasPrefix(Self.userPrefix) || $0.name == "content-encoding"
+        }
+        return kept
+    }
+
+    mutating func add(defaultType type: String) {
+        guard !headers.contains(where: { $0.name == "content-type" }) else { return }
+        headers.append(HTTPField("content-type", type))
     }
 
     private static func isStored(_ name: String) -> Bool {

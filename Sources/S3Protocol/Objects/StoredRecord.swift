@@ -86,8 +86,7 @@ package struct ObjectRecord: Hashable, Sendable {
     }
 }
 
-/// The digests of an object. They hold while the file has their size and this mtime, and is not
-/// `rewritten`.
+/// The digests of an object. `ObjectInfo` decides whether they still hold.
 package struct ObjectContent: Hashable, Sendable {
     /// Larger lists of the parts' checksums are not kept, because the masters hold them in memory.
     static let partChecksumLimit = 8 << 10

@@ -21,10 +21,10 @@ package struct Preconditions: Sendable {
         guard request.headers.contains(where: { $0.name.hasPrefix("if-") || Self.isOwn($0) }) else {
             return
         }
-        func tags(_ name: String) -> [String]? {
-            request[prefix + name].map { $0.items(separatedBy: ",").map(Self.unquoted) }
-        }
-        (match, noneMatch) = (tags("if-match"), tags("if-none-match"))
+        func tags(_ name: String) -> [String]? { request[prefix + name]?.items(separatedBy: ",") }
+        // A weak ETag never satisfies If-Match.
+        match = tags("if-match")?.filter { !$0.hasPrefix("W/") }.map(Self.unquoted)
+        noneMatch = tags("if-none-match")?.map(Self.unquoted)
         // RFC 9110 requires that a date that is not valid is ignored.
         modifiedSince = request[prefix + "if-modified-since"].flatMap(Timestamp.init(date:))
         unmodifiedSince = request[prefix + "if-unmodified-since"].flatMap(Timestamp.init(date:))

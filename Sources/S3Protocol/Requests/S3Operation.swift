@@ -20,14 +20,24 @@ package enum S3Operation: String, Sendable, CaseIterable {
     case getBucketAcl = "GetBucketAcl"
     case putBucketAcl = "PutBucketAcl"
     case getBucketPolicy = "GetBucketPolicy"
+    case putBucketPolicy = "PutBucketPolicy"
+    case deleteBucketPolicy = "DeleteBucketPolicy"
+    case getBucketPolicyStatus = "GetBucketPolicyStatus"
     case getBucketLifecycle = "GetBucketLifecycleConfiguration"
+    case putBucketLifecycle = "PutBucketLifecycleConfiguration"
+    case deleteBucketLifecycle = "DeleteBucketLifecycle"
     case getBucketEncryption = "GetBucketEncryption"
+    /// These three stand for the other operations on a `FixedSetting`.
+    case getBucketSetting = "GetBucketSetting"
+    case putBucketSetting = "PutBucketSetting"
+    case deleteBucketSetting = "DeleteBucketSetting"
     case listObjects = "ListObjects"
     case listObjectsV2 = "ListObjectsV2"
     case listObjectVersions = "ListObjectVersions"
     case listMultipartUploads = "ListMultipartUploads"
     case deleteObjects = "DeleteObjects"
     case putObject = "PutObject"
+    case postObject = "PostObject"
     case copyObject = "CopyObject"
     case getObject = "GetObject"
     case headObject = "HeadObject"
@@ -54,9 +64,11 @@ package enum S3Operation: String, Sendable, CaseIterable {
         "PUT tagging": .putBucketTagging, "DELETE tagging": .deleteBucketTagging,
         "GET cors": .getBucketCors, "PUT cors": .putBucketCors, "DELETE cors": .deleteBucketCors,
         "GET versioning": .getBucketVersioning, "GET acl": .getBucketAcl, "PUT acl": .putBucketAcl,
-        "GET policy": .getBucketPolicy, "GET lifecycle": .getBucketLifecycle,
-        "GET encryption": .getBucketEncryption,
-    ]
+        "GET policy": .getBucketPolicy, "PUT policy": .putBucketPolicy,
+        "DELETE policy": .deleteBucketPolicy, "GET policyStatus": .getBucketPolicyStatus,
+        "GET lifecycle": .getBucketLifecycle, "PUT lifecycle": .putBucketLifecycle,
+        "DELETE lifecycle": .deleteBucketLifecycle, "GET encryption": .getBucketEncryption,
+    ].merging(FixedSetting.routes) { own, _ in own }
     private static let ofObjects: [String: S3Operation] = [
         "PUT": .putObject, "GET": .getObject, "HEAD": .headObject, "DELETE": .deleteObject,
         "GET attributes": .getObjectAttributes, "GET tagging": .getObjectTagging,
@@ -72,13 +84,31 @@ package enum S3Operation: String, Sendable, CaseIterable {
             + "part-number-marker max-buckets bucket-region partNumber versionId AWSAccessKeyId "
             + "Signature Expires content-type content-md5").items(separatedBy: " "))
 
-    package init(_ signed: SignedRequest) throws(S3Error) {
-        let request = signed.request
+    package init(_ signed: SignedRequest) throws(S3Error) { try self.init(routing: signed.request) }
+
+    /// A request without a signature has only the operations that a policy can open (G1).
+    package init(unsigned request: S3Request) throws(S3Error) {
+        guard let found = try? Self(routing: request, isPublic: true), BucketPolicy.canOpen(found),
+            !request.hasBody
+        else { throw BucketPolicy.closed }
+        // Anybody could otherwise have a public file served as a page with scripts.
+        guard !request.query.contains(where: { $0.name.hasPrefix("response-") }) else {
+            throw S3Error(.invalidRequest, "A response- parameter needs a signed request.")
+        }
+        self = found
+    }
+
+    private init(routing request: S3Request, isPublic: Bool = false) throws(S3Error) {
         guard ["GET", "PUT", "HEAD", "DELETE", "POST"].contains(request.method) else {
             throw S3Error(.methodNotAllowed, "S3 does not have this method.")
         }
-        let route = ([request.method] + Self.subresources(of: request)).joined(separator: " ")
         let address = request.address
+        var subresources = Self.subresources(of: request)
+        // The URLs of pages have parameters without values, such as `?123`.
+        if isPublic, !address.key.isEmpty {
+            subresources.removeAll { Self.ofObjects["GET \($0)"] == nil }
+        }
+        let route = ([request.method] + subresources).joined(separator: " ")
         let found =
             switch (address.bucket.isEmpty, address.key.isEmpty) {
             case (true, let isService): isService && route == "GET" ? Self.listBuckets : nil
@@ -99,8 +129,31 @@ package enum S3Operation: String, Sendable, CaseIterable {
         {
             throw S3Error(.invalidArgument, "\(rawValue) has no parameter partNumber.")
         }
+        try checkHeaders(of: request)
+    }
+
+    func checkHeaders(of request: S3Request) throws(S3Error) {
         for header in request.headers where !accepts(header) {
-            throw .unsupported("In \(rawValue), this value of the header \(header.name)")
+            guard isWithoutEffect(header) else {
+                throw .unsupported("In \(rawValue), this value of the header \(header.name)")
+            }
+            guard request.isLenient else {
+                throw S3Error(
+                    .notImplemented,
+                    "The value \(header.value.prefix(32)) of \(header.name) would have no effect. "
+                        + "Omit it, or start the gateway with --lenient, which ignores it.")
+            }
+        }
+    }
+
+    /// MinIO accepts these, so applications that were written for it send them.
+    private func isWithoutEffect(_ header: HTTPField) -> Bool {
+        switch header.name {
+        case "x-amz-acl":
+            ["public-read", "public-read-write", "authenticated-read", "bucket-owner-read"]
+                .contains(header.value)
+        case "x-amz-storage-class", "x-amz-website-redirect-location": true
+        default: false
         }
     }
 
@@ -118,10 +171,10 @@ package enum S3Operation: String, Sendable, CaseIterable {
     }
 
     /// Whether the body is the content of an object or a part.
-    package var hasContent: Bool { self == .putObject || self == .uploadPart }
+    package var hasContent: Bool { [.putObject, .postObject, .uploadPart].contains(self) }
 
     private func accepts(_ header: HTTPField) -> Bool {
-        let creates = [.putObject, .copyObject, .createMultipartUpload].contains(self)
+        let creates = [.putObject, .postObject, .copyObject, .createMultipartUpload].contains(self)
         let writes = [.putObject, .copyObject, .completeMultipartUpload].contains(self)
         let reads = [.getObject, .headObject, .getObjectAttributes].contains(self)
         guard let name = header.name.after("x-amz-") else {
@@ -136,17 +189,19 @@ package enum S3Operation: String, Sendable, CaseIterable {
         switch name {
         case "date", "content-sha256", "decoded-content-length", "trailer", "user-agent", "te",
             "sdk-checksum-algorithm", "checksum-mode", "api-version", "request-payer",
-            "bypass-governance-retention", "optional-object-attributes":
+            "bypass-governance-retention", "optional-object-attributes", "expected-bucket-owner",
+            "confirm-remove-self-bucket-access", "transition-default-minimum-object-size":
             return true
         case "security-token": return header.value.isEmpty
         case "acl": return ["", "private", "bucket-owner-full-control"].contains(header.value)
         case "storage-class": return header.value == "STANDARD" || header.value.isEmpty
         case "bucket-object-lock-enabled": return header.value.lowercased() == "false"
-        case "object-ownership": return header.value == "ObjectWriter"
+        case "object-ownership": return FixedSetting.ownerships.contains(header.value)
         case "tagging": return creates
         case "metadata-directive", "tagging-directive": return creates || self == .uploadPartCopy
         case "copy-source", "copy-source-if-match", "copy-source-if-none-match",
-            "copy-source-if-modified-since", "copy-source-if-unmodified-since":
+            "copy-source-if-modified-since", "copy-source-if-unmodified-since",
+            "source-expected-bucket-owner":
             return self == .copyObject || self == .uploadPartCopy
         case "copy-source-range": return self == .uploadPartCopy
         case "if-match-size", "if-match-last-modified-time": return self == .deleteObject

@@ -28,32 +28,81 @@ package struct S3Request: Sendable {
     let path: [UInt8]
     package let query: [Parameter]
     package private(set) var headers: [HTTPField]
-    package let address: ObjectAddress
+    package private(set) var address: ObjectAddress
     /// Whether the host name gave the bucket.
-    let isVirtualHosted: Bool
+    package let isVirtualHosted: Bool
+    /// Whether canned ACLs, storage classes and leading slashes are accepted without effect.
+    package let isLenient: Bool
+    package var isEncrypted = false
 
     /// With a `domain`, the host BUCKET.DOMAIN names a bucket.
-    package init(method: String, target: String, headers: [HTTPField], domain: String? = nil)
-        throws(S3Error)
-    {
-        let (rawPath, rawQuery) = ArraySlice(target.utf8).cut(at: "?")
-        guard rawPath.first == .slash else { throw Self.invalidURI }
+    package init(
+        method: String, target: String, headers: [HTTPField], domain: String? = nil,
+        isLenient: Bool = false
+    ) throws(S3Error) {
+        let host = headers.first { $0.name == "host" }?.value
+        let (rawPath, rawQuery) = try Self.split(target, host: host)
         (self.method, self.headers, self.rawPath) = (method, headers, Array(rawPath))
         path = try Self.decode(path: rawPath)
         query = try Self.decode(query: rawQuery ?? [])
-        let bucket = domain.flatMap { domain in
-            headers.first { $0.name == "host" }.flatMap { Self.bucket(in: $0.value, domain) }
-        }
-        isVirtualHosted = bucket != nil
+        let bucket = domain.flatMap { domain in host.flatMap { Self.bucket(in: $0, domain) } }
+        (isVirtualHosted, self.isLenient) = (bucket != nil, isLenient)
         address =
             bucket.map { [path] in ObjectAddress(bucket: $0, key: Array(path.dropFirst())) }
             ?? ObjectAddress(path: path)
+        address.key = key(address.key)
+        guard self["transfer-encoding"]?.lowercased() ?? "chunked" == "chunked" else {
+            throw .unsupported("A Transfer-Encoding other than chunked")
+        }
+    }
+
+    /// The path and the query. A client that talks to a proxy sends the whole URL.
+    private static func split(_ target: String, host: String?) throws(S3Error) -> (
+        ArraySlice<UInt8>, ArraySlice<UInt8>?
+    ) {
+        let (path, query) = ArraySlice(target.utf8).cut(at: "?")
+        if path.first == .slash { return (path, query) }
+        let (scheme, rest) = path.cut(at: ":")
+        guard let rest, rest.starts(with: "//".utf8),
+            ["http", "https"].contains(String(utf8: scheme).lowercased())
+        else { throw invalidURI }
+        // The signature covers the header, so the URL must not name another host.
+        let authority = rest.dropFirst(2).prefix { $0 != .slash }
+        guard String(utf8: authority).lowercased() == host?.lowercased() else { throw invalidURI }
+        return (authority.endIndex < rest.endIndex ? rest[authority.endIndex...] : [.slash], query)
+    }
+
+    /// The key that a text of this request stands for. Slashes alone never stand for the bucket.
+    package func key(_ text: [UInt8]) -> [UInt8] {
+        guard isLenient, let start = text.firstIndex(where: { $0 != .slash }) else { return text }
+        return Array(text[start...])
+    }
+
+    /// The request that the fields of a POST form stand for.
+    func replacing(key text: [UInt8], fields: [HTTPField]) -> S3Request {
+        var request = self
+        request.headers =
+            fields + headers.filter { ["host", "x-forwarded-proto"].contains($0.name) }
+        request.address.key = key(text)
+        return request
+    }
+
+    /// The URL of the object, as the client has reached the gateway.
+    package var url: String {
+        let isSecure = isEncrypted || self["x-forwarded-proto"] == "https"
+        let path = (isVirtualHosted ? [] : address.bucket + [.slash]) + address.key
+        return "\(isSecure ? "https" : "http")://\(self["host"] ?? "")/"
+            + String(utf8: path.percentEncoded(keepingSlash: true))
     }
 
     private static let invalidURI = S3Error(.invalidURI, "Couldn't parse the specified URI.")
 
-    private static func decode(path: ArraySlice<UInt8>) throws(S3Error) -> [UInt8] {
-        guard let bytes = path.percentDecoded(), bytes.isUTF8 else { throw invalidURI }
+    private static func decode(path: ArraySlice<UInt8>, isQuery: Bool = false) throws(S3Error)
+        -> [UInt8]
+    {
+        guard let bytes = path.percentDecoded(isQuery: isQuery), bytes.isUTF8 else {
+            throw invalidURI
+        }
         return bytes
     }
 
@@ -118,15 +167,16 @@ package struct S3Request: Sendable {
     /// The SDK for JavaScript puts the checksum of no content into each URL for an upload. If it
     /// were enforced, those URLs could upload only empty objects.
     private static let placeholder = HTTPField("x-amz-checksum-crc32", "AAAAAA==")
-    private static let signing: Set<String> = [
+    static let signing: Set<String> = [
         "x-amz-algorithm", "x-amz-credential", "x-amz-date", "x-amz-expires", "x-amz-signature",
         "x-amz-signedheaders",
     ]
 
-    /// The object that `x-amz-copy-source` names.
+    /// The object that `x-amz-copy-source` names. As in Amazon S3, `+` stands for a space.
     package func copySource() throws(S3Error) -> ObjectAddress {
         let (path, query) = ArraySlice((self["x-amz-copy-source"] ?? "").utf8).cut(at: "?")
-        let source = ObjectAddress(path: try Self.decode(path: path))
+        var source = ObjectAddress(path: try Self.decode(path: path, isQuery: true))
+        source.key = key(source.key)
         let parameters = try Self.decode(query: query ?? [])
         guard !source.bucket.isEmpty, !source.key.isEmpty,
             parameters.allSatisfy({ $0.name == "versionId" })

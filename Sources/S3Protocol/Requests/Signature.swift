@@ -1,7 +1,7 @@
-// Signature Version 4 in headers and URLs, and Version 2 in URLs.
+// Signature Version 4 in headers, URLs and forms, and Version 2 in URLs and forms.
 //
 // Invariants:
-//  1. Only `verify` makes a `SignedRequest`, and only a `SignedRequest` has an operation (G1).
+//  1. Only `verify` makes a `SignedRequest`, and only a `SignedRequest` can change anything (G1).
 //  2. The signature covers every `x-amz-` header that the gateway acts on (G2).
 
 package import Base
@@ -37,6 +37,8 @@ package struct Signature: Sendable {
     private enum Form {
         case version4(time: String, headers: [String], payload: String, isInURL: Bool)
         case version2(expires: String)
+        /// The signed text is the policy of a POST form.
+        case policy(String)
     }
     static let algorithm = "AWS4-HMAC-SHA256"
     static let emptyHash = Digest(sha256: []).bytes.hexadecimal
@@ -50,8 +52,8 @@ package struct Signature: Sendable {
     private let value: String
     private let form: Form
 
-    /// Reads the signature, and checks that it is valid at the time `now`.
-    package init(of request: S3Request, at now: Timestamp) throws(S3Error) {
+    /// Reads the signature, and checks that it is valid at the time `now`. Nil if there is none.
+    package init?(of request: S3Request, at now: Timestamp) throws(S3Error) {
         let header = request["authorization"].flatMap { $0.isEmpty ? nil : $0 }
         let isVersion4 = request.parameter("X-Amz-Algorithm") != nil
         let isVersion2 = request.parameter("AWSAccessKeyId") != nil
@@ -59,10 +61,38 @@ package struct Signature: Sendable {
         case (let header?, false, false): try self.init(header: header, request, now)
         case (nil, true, false): try self.init(version4URL: request, now)
         case (nil, false, true): try self.init(version2URL: request, now)
-        case (nil, false, false):
-            throw S3Error(.accessDenied, "Anonymous access is not supported; sign the request.")
+        case (nil, false, false): return nil
         default: throw S3Error(.invalidArgument, "A request can have only one signature.")
         }
+    }
+
+    /// The policy has the time limit, and `PostUpload` checks it.
+    package init(of form: FormParser) throws(S3Error) {
+        let isVersion4 = form["x-amz-algorithm"] ?? form["x-amz-signature"] != nil
+        let credential = form[isVersion4 ? "x-amz-credential" : "awsaccesskeyid"]
+        guard isVersion4 || credential ?? form["policy"] != nil else {
+            throw S3Error(.accessDenied, "An upload needs a form with a signed policy.")
+        }
+        guard let credential, let policy = form["policy"],
+            let value = form[isVersion4 ? "x-amz-signature" : "signature"],
+            !isVersion4 || form["x-amz-algorithm"] == Self.algorithm,
+            let parts = isVersion4 ? Self.parts(ofCredential: credential) : (credential, "")
+        else {
+            throw S3Error(
+                .invalidArgument,
+                "Before its file, a form needs policy, x-amz-signature, x-amz-algorithm with "
+                    + "\(Self.algorithm), and x-amz-credential with "
+                    + "KEY/DATE/REGION/s3/aws4_request.")
+        }
+        (accessKey, scope) = parts
+        (self.value, self.form) = (value, .policy(policy))
+    }
+
+    private static func parts(ofCredential text: String) -> (key: String, scope: String)? {
+        let parts = Array(text.utf8)
+            .split(separator: .slash, omittingEmptySubsequences: false).map { String(utf8: $0) }
+        guard parts.count == 5, parts[3] == "s3", parts[4] == "aws4_request" else { return nil }
+        return (parts[0], parts[1...].joined(separator: "/"))
     }
 
     private init(header: String, _ request: S3Request, _ now: Timestamp) throws(S3Error) {
@@ -135,24 +165,23 @@ package struct Signature: Sendable {
         credential: String?, headers: String?, value: String?, time: Timestamp, payload: String,
         isInURL: Bool
     ) throws(S3Error) {
-        let parts = Array((credential ?? "").utf8)
-            .split(separator: .slash, omittingEmptySubsequences: false).map { String(utf8: $0) }
         let (time, headers) = (time.signatureDate, headers?.items(separatedBy: ";") ?? [])
-        guard parts.count == 5, parts[1].utf8.elementsEqual(time.utf8.prefix(8)), parts[3] == "s3",
-            parts[4] == "aws4_request", headers.contains("host"), let value
+        guard let parts = credential.flatMap(Self.parts(ofCredential:)),
+            parts.scope.utf8.starts(with: time.utf8.prefix(8) + [.slash]), headers.contains("host"),
+            let value
         else {
             throw S3Error(
                 isInURL ? .authorizationQueryMalformed : .authorizationHeaderMalformed,
                 "A signature needs the credential KEY/DATE/REGION/s3/aws4_request with the "
                     + "request's date, signed headers that include host, and a value.")
         }
-        (accessKey, scope, self.value) = (parts[0], parts[1...].joined(separator: "/"), value)
+        (accessKey, scope, self.value) = (parts.key, parts.scope, value)
         form = .version4(time: time, headers: headers, payload: payload, isInURL: isInURL)
     }
 
     /// The key for `verify`. It depends only on the secret and the scope, so it can be cached.
     package func signingKey(secret: String) -> [UInt8] {
-        guard case .version4 = form else { return Array(secret.utf8) }
+        if scope.isEmpty { return Array(secret.utf8) }
         return scope.utf8.split(separator: .slash, omittingEmptySubsequences: false)
             .reduce(Array("AWS4\(secret)".utf8)) { Digest(hmacOf: Array($1), key: $0).bytes }
     }
@@ -160,13 +189,18 @@ package struct Signature: Sendable {
     package func verify(_ request: S3Request, key: [UInt8]) throws(S3Error) -> SignedRequest {
         var adopted = request
         try adopted.adoptHeadersInQuery()
+        func signsVersion2(_ text: [UInt8]) -> Bool {
+            [UInt8](base64: value).map { ContentHasher.isHMACSHA1($0, of: text, key: key) } == true
+        }
         switch form {
-        case .version2(let expires):
-            guard let claimed = [UInt8](base64: value),
-                Self.version2Texts(of: adopted, expires).contains(where: {
-                    ContentHasher.isHMACSHA1(claimed, of: $0, key: key)
-                })
+        case .policy(let text):
+            guard scope.isEmpty ? signsVersion2(Array(text.utf8)) : Self.matches(value, text, key)
             else { throw Self.mismatch }
+            return SignedRequest(request, nil)
+        case .version2(let expires):
+            guard Self.version2Texts(of: adopted, expires).contains(where: signsVersion2) else {
+                throw Self.mismatch
+            }
             return SignedRequest(adopted, nil)
         case .version4(let time, let headers, let payload, let isInURL):
             let context = "\(time)\n\(scope)"
@@ -239,7 +273,8 @@ package struct Signature: Sendable {
     /// The parameters that Version 2 signs, as far as the gateway acts on them.
     private static let subresources = Set(
         ("acl cors delete lifecycle location partNumber policy tagging uploadId uploads versionId "
-            + "versioning versions").items(separatedBy: " "))
+            + "versioning versions accelerate logging notification object-lock replication "
+            + "requestPayment website").items(separatedBy: " "))
 
     /// The texts that a client may have signed. The path of a bucket may end in a slash.
     private static func version2Texts(of request: S3Request, _ expires: String) -> [[UInt8]] {

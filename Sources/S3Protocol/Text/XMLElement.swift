@@ -53,8 +53,17 @@ package struct XMLElement: Sendable {
         }
         return value
     }
+    /// Refuses text beside the children, other children, and repetitions of all but `repeated`.
+    func allowOnce(_ names: String..., repeated: String? = nil) throws(S3Error) {
+        try allow(names + [repeated].compactMap(\.self))
+        guard text.allSatisfy({ $0 <= 0x20 }) else { throw Self.malformed("\(name) has text") }
+        if let twice = names.first(where: { all($0).count > 1 }) {
+            throw Self.malformed("\(name) has \(twice) twice")
+        }
+    }
     /// Refuses other children, because they may ask for something that would not happen (G3).
-    package func allow(_ names: String...) throws(S3Error) {
+    package func allow(_ names: String...) throws(S3Error) { try allow(names) }
+    private func allow(_ names: [String]) throws(S3Error) {
         if let other = children.first(where: { !names.contains($0.name) }) {
             throw Self.malformed("\(other.name.prefix(64)) is not supported in \(name)")
         }

@@ -34,7 +34,9 @@ package final class HTTPListener: Sendable {
         case given(ServerCertificate)
     }
     /// An event that precedes the data of a connection that is encrypted or from this machine.
-    package struct PrivateConnection: Sendable {}
+    package struct PrivateConnection: Sendable {
+        package let isEncrypted: Bool
+    }
 
     fileprivate typealias MakeTLS = @Sendable (any Channel) throws -> (any ChannelHandler)?
 
@@ -120,7 +122,8 @@ private final class TLSChoice: ChannelInboundHandler, RemovableChannelHandler {
             }
         }
         if isSecure || context.remoteAddress?.isLocal == true {
-            context.fireUserInboundEventTriggered(HTTPListener.PrivateConnection())
+            let event = HTTPListener.PrivateConnection(isEncrypted: isSecure)
+            context.fireUserInboundEventTriggered(event)
         }
         context.fireChannelRead(data)
         handlers.removeHandler(context: context, promise: nil)

@@ -34,9 +34,12 @@ package enum CellQuery: Hashable, Coded {
     case master
     /// Selects the chunks that a restore has orphaned. Requires `Feature.orphanedChunks`.
     case orphans([LayoutChunk])
+    /// The live key with this number, as `CellReply.keys`. Needs protocol version 8.
+    case key(UInt64)
 
     package func encode(into writer: inout ByteWriter) {
         switch self {
+        case .key(let id): writer.put(tag: 29, id)
         case .diagnostics: writer.write(1 as UInt8)
         case .grayFaults: writer.write(20 as UInt8)
         case .clients(let last): writer.put(tag: 2, last)
@@ -74,6 +77,7 @@ package enum CellQuery: Hashable, Coded {
         case 26: self = .hosts
         case 27: self = .master
         case 28: self = try .orphans(reader.get(atMost: Leftovers.limit))
+        case 29: self = try .key(reader.get())
         case let tag: throw .invalid(field: "cell query", value: UInt64(tag))
         }
     }

@@ -86,6 +86,7 @@ package enum MeasureName: String, Hashable, Sendable, CaseIterable {
     case s3Sent = "martlet_s3_sent_bytes_total"
     case s3Connections = "martlet_s3_connections"
     case s3Sessions = "martlet_s3_sessions"
+    case s3Expired = "martlet_s3_expired_objects_total"
     case s3Unlogged = "martlet_s3_unlogged_requests_total"
     // Of single clients: not for Prometheus, which would remember each for ever
     case clientRequests = "martlet_client_requests_total"
@@ -181,6 +182,7 @@ package enum MeasureName: String, Hashable, Sendable, CaseIterable {
         case .s3Sent: "Bytes of S3 response bodies."
         case .s3Connections: "Open connections of S3 clients."
         case .s3Sessions: "Access keys that have a session."
+        case .s3Expired: "Objects that lifecycle rules have removed."
         case .s3Unlogged: "Requests that are missing from the access log."
         case .clientRequests: "Requests of a client."
         case .clientBytes: "Bytes that a client wrote or read."

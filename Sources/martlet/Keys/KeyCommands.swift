@@ -9,6 +9,7 @@ import ClientSessions
 import Glibc
 import MartletAdmin
 import MartletKit
+import Platform
 import Transport
 import Wire
 
@@ -62,6 +63,19 @@ extension Admin {
         let keys = try request("keys") { () throws(FileError) in try fileSystem.admin.keys() }
         return keys.sorted { $0.name < $1.name }
     }
+    /// The directories of these keys that no longer exist. A new one of the same name is another.
+    fileprivate func removedDirectories(of keys: [ClientKey]) throws(MartletError) -> Set<InodeID> {
+        let (roots, files) = (Array(Set(keys.map(\.root))), fileSystem)
+        let results = inParallel(roots, threads: 16) { root in
+            Result { () throws(FileError) in try files.attributes(root) }
+        }
+        var removed: Set<InodeID> = []
+        for case (let root, .failure(let error)) in zip(roots, results) {
+            if error != .stale { try attempt("key list") { () throws(FileError) in throw error } }
+            removed.insert(root)
+        }
+        return removed
+    }
     /// When what is made now with `--for` ends, by the masters' clock; zero: never.
     func end(after time: String?) throws(MartletError) -> Timestamp {
         guard let time else { return .zero }
@@ -98,9 +112,11 @@ struct KeyNew: ParsableCommand {
         help: .init(
             """
             Also print S3 credentials, which act as this Unix user and group. --path must be the \
-            gateway's root or one bucket.
+            gateway's root, a bucket, or a directory in a bucket.
             """, valueName: "user:group"))
     var s3: String?
+    @Option(help: "The umask of what the S3 credentials create, in octal (default: 022).")
+    var umask: String?
     @Option(
         name: .customLong("for"),
         help: .init("The lifetime of the key, such as 12h or 30d.", valueName: "time"))
@@ -158,8 +174,18 @@ struct KeyNew: ParsableCommand {
     }
 
     private func s3Owner() throws(MartletError) -> ClientKey.Owner? {
-        guard let s3 else { return nil }
-        let owner = try ClientKey.Owner(s3, of: "--s3")
+        guard let s3 else {
+            if umask == nil { return nil }
+            throw MartletError(.usage, "--umask needs --s3; a mount uses the umask of each program")
+        }
+        var owner = try ClientKey.Owner(s3, of: "--s3")
+        if let umask {
+            guard let mask = UInt16(umask, radix: 8), mask <= 0o077 else {
+                throw MartletError(
+                    .usage, "--umask \(umask.shown): expected 000 to 077 in octal, such as 027")
+            }
+            owner.umask = mask
+        }
         guard !owner.hasRootID || noRootSquash || manageVolumes else {
             throw MartletError(
                 .usage,
@@ -222,12 +248,16 @@ struct KeyList: ParsableCommand {
         let admin = try cell.admin("key list", forFiles: true)
         defer { admin.close() }
         let (keys, expired) = (try admin.listedKeys(), try admin.expiredKeys())
+        let removed = try admin.removedDirectories(of: keys + expired)
         guard !json else {
             return print(json: [
-                "keys": keys.map(Self.json), "expired_keys": expired.map(Self.json),
+                "keys": keys.map { Self.json($0, removed) },
+                "expired_keys": expired.map { Self.json($0, removed) },
             ])
         }
-        let rows = keys.map { Self.row($0) } + expired.map { Self.row($0, note: " (expired)") }
+        let rows =
+            keys.map { Self.row($0, removed) }
+            + expired.map { Self.row($0, removed, note: " (expired)") }
         print(
             rows.isEmpty
                 ? "there are no client keys or tokens"
@@ -239,7 +269,7 @@ struct KeyList: ParsableCommand {
         }
     }
 
-    private static func json(_ key: ClientKey) -> JSON {
+    private static func json(_ key: ClientKey, _ removed: Set<InodeID>) -> JSON {
         JSON([
             "id": String(key.id, radix: 16), "name": key.name,
             "kind": key.isToken ? "token" : "client", "path": key.path,
@@ -248,13 +278,18 @@ struct KeyList: ParsableCommand {
             "until": key.until == .zero ? nil : Amounts.time(key.until),
             "s3_access_key": key.owner.map { _ in CellKey.s3AccessKey(key.id) },
             "s3_user": key.owner.map { Int($0.user) }, "s3_group": key.owner.map { Int($0.group) },
+            "s3_umask": key.owner?.octalUmask, "directory_removed": removed.contains(key.root),
         ])
     }
-    private static func row(_ key: ClientKey, note: String = "") -> [String] {
-        [
-            key.name, key.isToken ? "(join token)" : key.path.shown,
+    private static func row(_ key: ClientKey, _ removed: Set<InodeID>, note: String = "")
+        -> [String]
+    {
+        let owner = key.owner.map { $0.argument + ($0.hasUmask ? " umask \($0.octalUmask)" : "") }
+        let path = key.path.shown + (removed.contains(key.root) ? " (removed)" : "")
+        return [
+            key.name, key.isToken ? "(join token)" : path,
             key.isReadOnly ? "read" : key.managesVolumes ? "all+volumes" : "all",
-            key.squashesRoot ? "nobody" : "root", key.owner?.argument ?? "-",
+            key.squashesRoot ? "nobody" : "root", owner ?? "-",
             key.until == .zero ? "-" : Amounts.local(key.until) + note,
         ]
     }

@@ -19,7 +19,7 @@ struct S3Serve: ParsableCommand {
             Each subdirectory of --root is a bucket. With the cell key, the gateway serves all \
             access keys (`martlet key new --s3`); with a client key, only that one. Gateways keep \
             no state, so any number can serve the same root. The port speaks HTTPS, and also HTTP \
-            to this machine or in a cell without TLS.
+            to this machine or in a cell without TLS. The default --deadline is 20.
             """)
     /// The default timeout of a request to the cell. Clients wait 60 s for a response.
     private static let deadline = Interval.seconds(20)
@@ -37,6 +37,13 @@ struct S3Serve: ParsableCommand {
     var tlsKey: String?
     @Flag(help: "Accept HTTP from other hosts, such as a proxy that terminates TLS.")
     var plain = false
+    @Flag(help: "Accept canned ACLs, storage classes and leading slashes without effect, as MinIO.")
+    var lenient = false
+    @Option(
+        help: .init(
+            "For tests: the length of a day in the lifecycle rules of ALL buckets.",
+            valueName: "seconds"))
+    var lifecycleDay: UInt16?
     @Option(help: "A file for one JSON line per request, or - for standard output.")
     var accessLog: String?
     @Option(help: "Serve /metrics and /ready on this HOST:PORT.")
@@ -52,6 +59,7 @@ struct S3Serve: ParsableCommand {
         guard (tlsCert == nil) == (tlsKey == nil) else {
             throw ValidationError("--tls-cert and --tls-key must be given together")
         }
+        guard lifecycleDay != 0 else { throw ValidationError("--lifecycle-day must be at least 1") }
         if let domain, !NetworkName.isHostName(domain) {
             throw ValidationError("--domain must be a host name without a port, such as s3.example")
         }
@@ -61,6 +69,8 @@ struct S3Serve: ParsableCommand {
         var options = GatewayOptions(root: try RemotePath(root), listen: listen)
         (options.domain, options.allowsPlain) = (domain, plain)
         (options.accessLog, options.metrics) = (accessLog, metrics)
+        options.isLenient = lenient
+        if let lifecycleDay { options.day = .seconds(Int64(lifecycleDay)) }
         if let tlsCert, let tlsKey {
             options.certificate = try CertificateFiles(chain: tlsCert, key: tlsKey)
         }
@@ -81,6 +91,9 @@ struct S3Serve: ParsableCommand {
         let server = try GatewayServer(options, own: own, target: target, client: client)
         let logger = Logger(label: "s3")
         logger.info("serving \(options.root.text.printable) on \(server.address)")
+        if let lifecycleDay {
+            logger.warning("a day of lifecycle rules has \(lifecycleDay) seconds")
+        }
         waitForEndingSignal(logger)
         server.stop()
         own.close()

@@ -26,6 +26,7 @@ extension ClientKey.Owner {
     }
 
     var argument: String { "\(user):\(group)" }
+    var octalUmask: String { String(String(0o1000 + umask, radix: 8).dropFirst()) }
     /// Whether root squashing would change the user or the group.
     var hasRootID: Bool { user == 0 || group == 0 }
 }

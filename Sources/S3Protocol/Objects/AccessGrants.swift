@@ -1,0 +1,75 @@
+// The ACL of S3. It reports who can read an object; modes, POSIX ACLs and the policy decide that.
+
+package struct AccessGrants: Equatable, Sendable {
+    package enum Reader: Hashable, Comparable, Sendable {
+        case user(UInt32)
+        /// S3 has no Unix groups, so one appears as the user `group:ID`.
+        case group(UInt32)
+        case otherKeys
+        case anonymous
+    }
+    private static let groups = "http://acs.amazonaws.com/groups/global/"
+
+    private let owner: UInt32
+    /// Each grantee's ID or URI, and its permission.
+    private let grants: [[String]]
+
+    package init(owner: UInt32, readers: Set<Reader> = []) {
+        let others = readers.sorted().map { reader in
+            switch reader {
+            case .user(let id): "\(id)"
+            case .group(let id): "group:\(id)"
+            case .otherKeys: Self.groups + "AuthenticatedUsers"
+            case .anonymous: Self.groups + "AllUsers"
+            }
+        }
+        (self.owner, grants) = (
+            owner, [["\(owner)", "FULL_CONTROL"]] + others.map { [$0, "READ"] }
+        )
+    }
+
+    /// Whether the body of a PUT has exactly these grants.
+    package func isStated(by document: [UInt8]) throws(S3Error) -> Bool {
+        let root = try XMLElement(document: document, root: "AccessControlPolicy")
+        try root.allow("Owner", "AccessControlList")
+        let stated = try root.require("AccessControlList").children.map { (grant) throws(S3Error) in
+            let grantee = try grant.require("Grantee")
+            let name = grantee.first("ID") ?? grantee.first("URI")
+            return [name?.string ?? "", try grant.require("Permission").string]
+        }
+        return Set(stated) == Set(grants)
+            && root.first("Owner")?.first("ID")?.string ?? "\(owner)" == "\(owner)"
+    }
+
+    package var response: S3Response {
+        S3Response(document: "AccessControlPolicy") { xml in
+            xml.add("Owner", user: owner)
+            xml.element("AccessControlList") { xml in
+                for grant in grants {
+                    let isGroup = grant[0].hasPrefix(Self.groups)
+                    let type =
+                        "xmlns:xsi=\"http://www.w3.org/2001/XMLSchema-instance\" "
+                        + "xsi:type=\"\(isGroup ? "Group" : "CanonicalUser")\""
+                    xml.element("Grant") { xml in
+                        xml.element("Grantee", attributes: type) { xml in
+                            for name in isGroup ? ["URI"] : ["ID", "DisplayName"] {
+                                xml.add(name, grant[0])
+                            }
+                        }
+                        xml.add("Permission", grant[1])
+                    }
+                }
+            }
+        }
+    }
+}
+
+extension XMLWriter {
+    /// Users are known by their numbers.
+    package mutating func add(_ name: String, user: UInt32) {
+        element(name) { xml in
+            xml.add("ID", "\(user)")
+            xml.add("DisplayName", "\(user)")
+        }
+    }
+}
