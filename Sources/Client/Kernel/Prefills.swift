@@ -75,7 +75,7 @@ final class Prefills: Sendable {
         }
     }
 
-    /// Returns false if the content is unavailable, or is no longer that of `mark`.
+    /// Returns false if the content is unavailable, or has changed since `mark`.
     private func prefill(
         _ range: Range<UInt64>, of file: OpenFile, _ mark: ContentVersion, _ deadline: Deadline
     ) -> Bool {

@@ -228,7 +228,7 @@ final class HeldLocks: Sendable {
     func recall(_ wanted: [InodeID]) {
         state.update { state in for inode in wanted { state.rights[inode]?.isLeaving = true } }
     }
-    /// The files whose right is recalled or no longer needed.
+    /// The files whose append right is being returned, or that are closed.
     func leavingRights(isOpen: (InodeID) -> Bool) -> [InodeID] {
         state.withLock { $0.rights.filter { $1.isLeaving || !isOpen($0) }.keys.sorted() }
     }

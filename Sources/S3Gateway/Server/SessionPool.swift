@@ -31,7 +31,7 @@ final class SessionPool: Sendable {
         }
         deinit { pool?.release(key.id) }
 
-        /// Ends a long request whose key is no longer valid, unless the masters would do that.
+        /// Ends a long request if its key has become invalid, unless the masters check the key.
         func confirm(within age: Interval) throws {
             guard pool == nil, BootClock.now() - confirmed >= age else { return }
             _ = try validKey(key.id, store.fileSystem)

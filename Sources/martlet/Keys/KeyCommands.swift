@@ -63,7 +63,7 @@ extension Admin {
         let keys = try request("keys") { () throws(FileError) in try fileSystem.admin.keys() }
         return keys.sorted { $0.name < $1.name }
     }
-    /// The directories of these keys that no longer exist. A new one of the same name is another.
+    /// Returns the root directories of `keys` that were removed. Inode IDs identify them.
     fileprivate func removedDirectories(of keys: [ClientKey]) throws(MartletError) -> Set<InodeID> {
         let (roots, files) = (Array(Set(keys.map(\.root))), fileSystem)
         let results = inParallel(roots, threads: 16) { root in
