@@ -103,10 +103,14 @@ class Bucket:
 
     def files(self):
         """All names in the mount, with the content of regular files. Uploads are left out."""
+        # A gateway may sweep the uploads at any time, so the walk must not enter them.
+        tops = [path for path in self.folder.glob("*") if not path.name.startswith(UPLOADS)]
+        below = [path for top in tops if not top.is_symlink() for path in top.rglob("*")]
         return {
-            name: path.read_bytes() if path.is_file() and not path.is_symlink() else None
-            for path in self.folder.rglob("*")
-            if not (name := str(path.relative_to(self.folder))).startswith(UPLOADS)
+            str(path.relative_to(self.folder)): (
+                path.read_bytes() if path.is_file() and not path.is_symlink() else None
+            )
+            for path in tops + below
         }
 
     @contextmanager
