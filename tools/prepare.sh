@@ -8,7 +8,7 @@ fail() { say "$@"; exit 2; }
 BUILD_PACKAGES=(libfuse3-dev liblz4-dev libisal-dev libssl-dev libexpat1-dev libxxhash-dev libjemalloc2
     fuse3 git ca-certificates)
 TEST_PACKAGES=(sqlite3 python3 attr acl iproute2 nftables procps e2fsprogs rsync curl xz-utils shellcheck python3-venv
-    openssl rclone restic strace)
+    openssl rclone restic s3cmd strace)
 
 install_packages() { # install_packages PACKAGE...: those that are missing
     local package missing=() become=()

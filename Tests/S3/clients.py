@@ -1,4 +1,4 @@
-"""boto3, awscli, rclone and restic, each over HTTP and HTTPS."""
+"""boto3, awscli, rclone and restic, each over HTTP and HTTPS; s3cmd beside a mount."""
 
 import io
 import os
@@ -149,6 +149,40 @@ def rclone(stage):
         equal(*(int((each / "empty").stat().st_mtime) for each in (source, target)))
         run(*command, "purge", remote, env=environment)
         assert not bucket.folder.exists()
+
+
+@quick
+def s3cmd(stage):
+    """A sync in either direction notices an edit of a mount that keeps the size."""
+    bucket, local, host = stage.bucket(), stage.scratch(), f"127.0.0.1:{stage.s3.port}"
+    command = ["s3cmd", "-c", "/dev/null", "--no-ssl", "--host", host, "--host-bucket", host]
+    up, down = (f"{local}/", f"s3://{bucket.name}/"), (f"s3://{bucket.name}/", f"{local}/")
+
+    def sync(*words):
+        return run(*command, "sync", *words, env=stage.environment())
+
+    (local / "put").write_bytes(b"limit=1")
+    sync(*up)
+    for content in b"limit=2", b"limit=3":
+        for name in "put", "written":
+            (bucket.folder / name).write_bytes(name.encode() + noise(MIB) + content)
+        sync(*down)
+        equal(read_tree(local), bucket.files())
+    equal(sync(*down), "")
+    (local / "written").write_bytes((local / "written").read_bytes()[::-1])
+    sync(*up)
+    equal(bucket.files(), read_tree(local))
+
+    # The gateway does not read files of this size, and s3cmd takes each for a changed one.
+    for name in "large-1", "large-2":
+        with (bucket.folder / name).open("wb") as file:
+            file.truncate(1024 * MIB + 1)
+    heads = [
+        stage.s3("HEAD", bucket / name, headers={"accept-encoding": "identity"}).ok().headers
+        for name in ("large-1", "large-2")
+    ]
+    values = {head["x-amz-meta-s3cmd-attrs"] for head in heads}
+    assert len(values) == 2 and not any("-" in value for value in values), values
 
 
 @quick

@@ -21,7 +21,21 @@ extension S3Call {
         return .download(response, file, range)
     }
 
-    func headObject() throws -> S3Response { try head(of: try store.info(of: address)).response }
+    func headObject() throws -> Step {
+        guard S3cmdDigest.isWanted(by: request), !store.isAnonymous else {
+            return .respond(try head(of: try store.info(of: address)).response)
+        }
+        let (object, file) = try store.open(address)
+        let response = try head(of: object).response
+        guard object.content == nil, let file else { return .respond(response) }
+        let digest = S3cmdDigest(of: object, file)
+        return try .repeating {
+            guard let header = try digest.advance() else { return nil }
+            var complete = response
+            complete.headers.append(header)
+            return complete
+        }
+    }
 
     /// The response without its body, and the range of the object that the body has.
     private func head(of object: ObjectInfo) throws -> (response: S3Response, range: Range<UInt64>)

@@ -64,7 +64,7 @@ struct S3Call {
         case .putObject, .postObject: try putObject(length: length)
         case .copyObject: try copyObject()
         case .getObject: try getObject()
-        case .headObject: .respond(try headObject())
+        case .headObject: try headObject()
         case .getObjectAttributes: .respond(try objectAttributes())
         case .deleteObject: .respond(try deleteObject())
         case .deleteObjects: try deleteObjects(document)
