@@ -2,10 +2,11 @@
 
 import os
 import shutil
+import subprocess
 from xml.etree import ElementTree
 
 from digests import checksum, etag
-from stage import MIB, UPLOADS, equal, martlet, noise, quick, refused
+from stage import MIB, PROGRAM, UPLOADS, equal, martlet, noise, quick, refused
 
 PART = 5 * MIB
 
@@ -151,6 +152,32 @@ def rewrite_with_old_time(stage):
     read = s3("GET", bucket / "a", headers=enabled).ok()
     equal((read.body, read.headers.get("x-amz-checksum-crc32")), (b"bbb", None))
     refused(s3("PUT", bucket / "a", b"lost", headers={"if-match": etag(b"aaa")}), 412)
+
+
+@quick
+def copies_of_a_rewritten_object(stage):
+    """A copy has the size and the mtime of the old content, but must not get its digests."""
+    bucket, s3, mirror = stage.bucket(volume=[]), stage.s3, stage.bucket(volume=[], create=False)
+    headers = {"x-amz-meta-md5": "old", "content-type": "text/x-kept"}
+    for key in "a", "same":
+        s3("PUT", bucket / key, b"aaa", headers=headers).ok()
+    file, volume = bucket.folder / "a", stage.root + bucket.path
+    before = file.stat()
+    with file.open("r+b", buffering=0) as handle:
+        handle.write(b"bbb")
+        os.utime(file, ns=(before.st_atime_ns, before.st_mtime_ns))
+        shutil.copy2(file, bucket.folder / "copy")
+    stream = stage.scratch() / "stream"
+    martlet("snapshot", "create", volume, "sent")
+    with stream.open("wb") as output:
+        subprocess.run([PROGRAM, "snapshot", "send", volume, "sent"], stdout=output, check=True)
+    with stream.open("rb") as source:
+        martlet("snapshot", "receive", stage.root + mirror.path, stdin=source)
+    for path in bucket / "copy", mirror / "a", mirror / "copy":
+        read = s3("GET", path).ok()
+        equal((read.body, read.headers["content-type"]), (b"bbb", "text/x-kept"))
+        assert read.headers["etag"] != etag(b"aaa") and "x-amz-meta-md5" not in read.headers, path
+    equal(s3("HEAD", mirror / "same").ok().headers["etag"], etag(b"aaa"))
 
 
 @quick

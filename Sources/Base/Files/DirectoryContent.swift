@@ -44,11 +44,22 @@ package struct ExtendedAttribute: Hashable, Sendable {
     package var value: [UInt8]
     /// The name of the attribute that holds a program's capabilities.
     package static let capability = Array("security.capability".utf8)
+    /// The name of the attribute that describes an S3 object, and the first bytes of its value.
+    package static let object = Array("user.martlet.s3".utf8)
+    package static let (objectTag, rewrittenObjectTag): (UInt8, UInt8) = (2, 6)
 
     /// Both fields at once.
     package init(name: [UInt8], value: [UInt8]) {
         self.name = name
         self.value = value
+    }
+
+    /// The attribute as a copy of its file must get it. A copy has the size and the mtime, but not
+    /// the flag `rewritten`, so the value of an S3 object takes that flag along (G15).
+    package func forCopy(of file: Attributes) -> ExtendedAttribute {
+        guard file.flags.contains(.rewritten), name == Self.object, value.first == Self.objectTag
+        else { return self }
+        return ExtendedAttribute(name: name, value: [Self.rewrittenObjectTag] + value.dropFirst())
     }
 }
 

@@ -307,7 +307,13 @@ extension FileSystem {
     package func extendedAttribute(
         _ inode: InodeID, _ name: [UInt8], _ cancellation: Cancellation? = nil
     ) throws(FileError) -> [UInt8] {
-        try namespace.extendedAttribute(inode, name, deadline(cancellation))
+        let deadline = deadline(cancellation)
+        let value = try namespace.extendedAttribute(inode, name, deadline)
+        guard name == ExtendedAttribute.object else { return value }
+        // Only the masters mark a file as rewritten, so they must know of this client's writes.
+        if let node = table.node(inode) { try data.flusher.settle(node, deadline) }
+        let file = try metadata.ask(.attributes(inode), deadline)
+        return ExtendedAttribute(name: name, value: value).forCopy(of: file).value
     }
 
     /// The entries of the object's access ACL, which the masters have validated.

@@ -14,7 +14,7 @@ package enum StoredRecord: Hashable, Sendable {
     case upload(UploadRecord)
     case part(PartRecord)
 
-    package static let attribute = Array("user.martlet.s3".utf8)
+    package static let attribute = ExtendedAttribute.object
     package static let locationLength = 64
 
     package var bytes: [UInt8] {
@@ -22,7 +22,7 @@ package enum StoredRecord: Hashable, Sendable {
         switch self {
         case .implicitDirectory: writer.write(1 as UInt8)
         case .object(let record):
-            writer.write(2 as UInt8)
+            writer.write(ExtendedAttribute.objectTag)
             record.metadata.encode(into: &writer)
             writer.writeOptional(record.content) { $1.encode(into: &$0) }
         case .bucket(let location):
@@ -50,12 +50,14 @@ package enum StoredRecord: Hashable, Sendable {
     }
 
     private init(from reader: inout ByteReader) throws {
-        switch try reader.read(UInt8.self) {
+        let tag = try reader.read(UInt8.self)
+        switch tag {
         case 1: self = .implicitDirectory
-        case 2:
+        case ExtendedAttribute.objectTag, ExtendedAttribute.rewrittenObjectTag:
             let metadata = try ObjectMetadata(from: &reader)
             let content = try reader.readOptional(ObjectContent.init(from:))
-            self = .object(ObjectRecord(metadata: metadata, content: content))
+            let holds = tag == ExtendedAttribute.objectTag
+            self = .object(ObjectRecord(metadata: metadata, content: holds ? content : nil))
         case 3: self = .bucket(location: try reader.readString(bound: Self.locationLength))
         case 4:
             self = .upload(
@@ -71,7 +73,7 @@ package enum StoredRecord: Hashable, Sendable {
                 throw DecodeError.invalid(field: "part", value: digests.size)
             }
             self = .part(PartRecord(digests: digests, slot: slot))
-        case let tag: throw DecodeError.invalid(field: "S3 record", value: UInt64(tag))
+        default: throw DecodeError.invalid(field: "S3 record", value: UInt64(tag))
         }
     }
 }

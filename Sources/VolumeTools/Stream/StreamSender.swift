@@ -136,6 +136,7 @@ package struct StreamSender: RecordSource {
         if let base { metadata.append(try locations(of: difference, in: base.id)) }
         let inodes = difference.entries.reader { row -> StreamRecord? in
             guard var image = row.value.new else { return nil }
+            image.extended = image.extended.map { $0.forCopy(of: image.attributes) }
             image.attributes.volume = .none
             image.attributes.flags.formIntersection(.settable)
             return .inode(image, hasNewContent: row.value.hasNewContent)
