@@ -30,6 +30,13 @@ final class Lifecycle: Sendable {
         var removed = 0
         var refused = 0
         var firstRefused: [UInt8]?
+
+        /// Whether the bucket still has the rules and the owner with which the scan began.
+        func applies(to directory: Description) -> Bool {
+            let now = directory.attributes
+            return directory.value == document
+                && (now.inode, now.user, now.group) == (bucket.inode, bucket.user, bucket.group)
+        }
     }
     private static let pageSize = 256
     private static let removers = 8
@@ -98,15 +105,13 @@ final class Lifecycle: Sendable {
             guard let document = directory.value else { continue }
             current[name] =
                 known[name]?.document == document ? known[name] : configuration(document, of: name)
-            let (bucket, today) = (
-                directory.attributes, try store.now().nanoseconds / day.nanoseconds
-            )
-            if let scan = old[name], scan.document == document, scan.bucket.inode == bucket.inode,
+            let today = try store.now().nanoseconds / day.nanoseconds
+            if let scan = old[name], scan.applies(to: directory),
                 scan.day == today || scan.prefixes != []
             {
                 scans[name] = scan
             } else if store.fileSystem.ownKey?.isReadOnly != true {
-                scans[name] = Scan(bucket: bucket, document: document, day: today)
+                scans[name] = Scan(bucket: directory.attributes, document: document, day: today)
             }
         }
         configurations.withLock { $0 = current }
@@ -119,7 +124,7 @@ final class Lifecycle: Sendable {
         @Sendable func isCurrent(_ scan: Scan) throws -> Bool {
             let attribute = BucketDocument.lifecycle.attribute
             let bucket = try root.store.walk([], in: name, attribute: attribute).trail[0]
-            return bucket.value == scan.document && bucket.attributes.inode == scan.bucket.inode
+            return scan.applies(to: bucket)
         }
         guard let current = configurations.withLock({ $0[name] }),
             current.document == scan.document,
