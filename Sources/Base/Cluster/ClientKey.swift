@@ -8,7 +8,7 @@ package struct ClientKey: Hashable, Listed {
     package struct Owner: Hashable, Sendable {
         package var user: UInt32
         package var group: UInt32
-        /// For new files and directories. Another than the usual requires `Feature.keyUmasks`.
+        /// For new files and directories. Only `usualUmask` works without `Feature.keyUmasks`.
         package var umask: UInt16
 
         package static let usualUmask: UInt16 = 0o022

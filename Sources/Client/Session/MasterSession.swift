@@ -284,7 +284,12 @@ package final class MasterSession: Sendable {
 
     /// Whether all masters have a feature.
     package func supports(_ feature: Feature, _ deadline: Deadline) throws(FileError) -> Bool {
-        let session = try session(deadline)
+        try supports(feature, in: try session(deadline), deadline)
+    }
+
+    package func supports(_ feature: Feature, in session: ClientSession, _ deadline: Deadline)
+        throws(FileError) -> Bool
+    {
         if !session.hasAskedFormat { try learnFormat(session, deadline) }
         return session.supports(format: feature.format)
     }

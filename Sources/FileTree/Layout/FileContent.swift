@@ -118,10 +118,7 @@ extension FileTree {
     }
 
     package func contentVersion(of inode: InodeID) -> UInt32 {
-        let record =
-            inode.isHistorical
-            ? try? source(inode).version.record : inodes.find(inode).map { inodes[$0] }
-        return record?.contentVersion ?? 0
+        anyRecord(of: inode)?.contentVersion ?? 0
     }
 
     mutating func setSize(_ slot: Int, _ size: UInt64) {

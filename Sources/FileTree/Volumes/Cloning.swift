@@ -142,10 +142,13 @@ extension FileTree {
     // MARK: Clones of content (V34)
 
     func usage(cloningContentOf source: InodeID) -> VolumeUsage {
-        let record =
-            source.isHistorical
-            ? try? self.source(source).version.record : inodes.find(source).map { inodes[$0] }
-        return VolumeUsage(bytes: record?.usage.bytes ?? 0)
+        VolumeUsage(bytes: anyRecord(of: source)?.usage.bytes ?? 0)
+    }
+
+    /// The record of a live or a historical inode.
+    func anyRecord(of inode: InodeID) -> InodeRecord? {
+        inode.isHistorical
+            ? try? source(inode).version.record : inodes.find(inode).map { inodes[$0] }
     }
 
     mutating func cloneContent(of source: FileEnd, into target: InodeID, by session: SessionID)

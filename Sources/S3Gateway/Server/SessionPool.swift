@@ -140,7 +140,7 @@ final class SessionPool: Sendable {
         }
         var store = ObjectStore(
             fileSystem, as: Credentials(user: owner.user, group: owner.group), scope: place.scope,
-            names: names, removals: place.removals, random: { .random(in: 0 ... .max) })
+            names: names, removals: place.removals)
         store.umask = owner.umask
         if root.store.fileSystem.ownKey == nil { store.steward = root.store.fileSystem }
         return store

@@ -14,7 +14,7 @@ extension ObjectStore {
         -> ListingPage<ObjectInfo>
     {
         var key = Array(page.prefix[..<((page.prefix.lastIndex(of: .slash) ?? -1) + 1)])
-        if let own = scope.prefix?.flatMap({ $0 + [.slash] }), own.starts(with: page.prefix) {
+        if let own = scope.keyPrefix, own.starts(with: page.prefix) {
             key = own
         } else if key.isEmpty, scope.prefix != nil {
             throw Self.outsideKey

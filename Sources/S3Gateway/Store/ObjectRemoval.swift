@@ -45,13 +45,10 @@ extension ObjectStore {
     package func delete(_ address: ObjectAddress, if conditions: Preconditions = Preconditions())
         throws
     {
-        do {
-            try remove(try existingPath(address), isConditional: !conditions.isEmpty) { object in
-                try conditions.requireForWrite(of: object)
-                return true
-            }
-        } catch let error as S3Error where error.code == .noSuchKey {
-            // No object can have this key.
+        guard let path = try possiblePath(address) else { return }
+        try remove(path, isConditional: !conditions.isEmpty) { object in
+            try conditions.requireForWrite(of: object)
+            return true
         }
     }
 
@@ -74,12 +71,8 @@ extension ObjectStore {
                 return false
             }
             try caller.requireChange(in: location.parent, of: object.attributes)
-            do {
-                if object.isDirectory, location.target?.isEmpty == false { throw FileError.inUse }
-                try fileSystem.publisher.remove(
-                    location.parent.inode, name, if: .unchanged(object.attributes),
-                    by: removals.continued(), sparesKeys: object.isDirectory)
-            } catch FileError.inUse {
+            let hasEntries = object.isDirectory && location.target?.isEmpty == false
+            if try hasEntries || !unlink(object.attributes, named: name, in: location.parent) {
                 // The directory stays for its entries, its key or its volume, but is no object.
                 try mark(location, as: .implicitDirectory, ifUnchanged: isConditional)
             }
@@ -87,6 +80,20 @@ extension ObjectStore {
         }
         if isRemoved { try prune(path) }
         return isRemoved
+    }
+
+    /// Removes an unchanged entry. Returns false for the directory of a client key or a volume.
+    private func unlink(_ entry: Attributes, named name: [UInt8], in parent: Attributes) throws
+        -> Bool
+    {
+        do {
+            try fileSystem.publisher.remove(
+                parent.inode, name, if: .unchanged(entry), by: removals.continued(),
+                sparesKeys: entry.kind == .directory)
+            return true
+        } catch FileError.inUse {
+            return false
+        }
     }
 
     /// Removes the empty implicit directories of a path, from the deepest one up.
@@ -142,14 +149,11 @@ extension ObjectStore {
             }
             guard let current else { return true }
             guard current.isImplicitDirectory else { return false }
-            try fileSystem.publisher.remove(
-                parent.inode, name, if: .unchanged(current.attributes), by: removals.continued(),
-                sparesKeys: true)
-            return true
+            return try unlink(current.attributes, named: name, in: parent)
         } catch FileError.notFound {
             return true
         } catch let error as FileError
-            where error.isRace || [.accessDenied, .notPermitted, .inUse].contains(error)
+            where error.isRace || [.accessDenied, .notPermitted].contains(error)
         {
             // The directory is in use, or is not the caller's to remove. Listings omit it if empty.
             return false

@@ -21,6 +21,8 @@ package enum BucketScope: Hashable, Sendable {
     case part(name: [UInt8], bucket: InodeID, prefix: [[UInt8]])
 
     var prefix: [[UInt8]]? { if case .part(_, _, let prefix) = self { prefix } else { nil } }
+    /// What all keys in the key's directory begin with.
+    var keyPrefix: [UInt8]? { prefix?.flatMap { $0 + [.slash] } }
 }
 
 package struct ObjectStore: Sendable {
@@ -203,12 +205,18 @@ package struct ObjectStore: Sendable {
 
     /// Throws NoSuchKey for a key that no object can have.
     func existingPath(_ address: ObjectAddress) throws -> ObjectPath {
+        guard let path = try possiblePath(address) else { throw S3Error.noSuchKey }
+        return path
+    }
+
+    /// Nil for a key that no object can have, in a bucket that exists.
+    func possiblePath(_ address: ObjectAddress) throws -> ObjectPath? {
         do throws(S3Error) {
             return try ObjectPath(address)
         } catch {
             guard address.key.count <= S3Limits.key else { throw error }
             _ = try bucket(address.bucket)
-            throw S3Error.noSuchKey
+            return nil
         }
     }
 

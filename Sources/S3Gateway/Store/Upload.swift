@@ -198,7 +198,7 @@ extension ObjectStore {
     {
         let top = try self.bucket(bucket).attributes
         try requireOfBucket(.read, top)
-        let prefix = scope.prefix?.flatMap { $0 + [.slash] } ?? []
+        let prefix = scope.keyPrefix ?? []
         var found: [ListedUpload] = []
         _ = try forEachUpload(in: top) { id, directory, _ in
             guard case .upload(let record)? = StoredRecord(directory.value),
