@@ -258,7 +258,8 @@ def bystanders():
         for name in "own", "other":
             (mount / name).mkdir()
         lost, mapped = write(mount / "own/lost", b""), write(mount / "other/mapped", b"old")
-        os.close(write(mount / "other/removed", b"old"))
+        for name in "removed", "later":
+            os.close(write(mount / "other" / name, b"old"))
         with stopped("chunkserver"):
             os.write(lost, b"lost")
             mount.kill(waits=False)
@@ -269,6 +270,10 @@ def bystanders():
         outlast("the refusal of removals", 5)
         os.unlink(mount / "other/removed")
         other = os.open(mount / "other", os.O_RDONLY)
+        os.fsync(other)
+        # A crash that loses nothing does not start the refusal again.
+        mount.kill()
+        os.unlink(mount / "other/later")
         os.fsync(other)
         assert error_of(os.fsync, lost) == "EIO"
         for file in lost, mapped, other:

@@ -22,6 +22,9 @@ package final class LossLog: Sendable {
         var failsNameSync = false
         /// Destructive calls fail if they begin before this time.
         var removalsResume = Instant.zero
+        /// False until a takeover has decided whether the predecessor's refusal continues.
+        var knowsRemovalPause: Bool
+        var resumedRecord = RecoveryLog.Entry.none
         var summaryRecord = RecoveryLog.Entry.none
     }
     private static let logPause = Interval.seconds(10)
@@ -33,7 +36,8 @@ package final class LossLog: Sendable {
 
     init(names: NameHints, recovery: RecoveryLog? = nil) {
         (self.names, self.recovery) = (names, recovery)
-        state = Mutex(State(pending: PendingErrors(recovery)))
+        let isFirst = recovery?.hasPredecessor != true
+        state = Mutex(State(pending: PendingErrors(recovery), knowsRemovalPause: isFirst))
     }
 
     // MARK: Losses
@@ -77,7 +81,7 @@ package final class LossLog: Sendable {
             defer { recordSummary(&state) }
             state.error = error == .noSpace ? error : .io
             (state.failsSync, state.failsNameSync) = (true, true)
-            if pausesRemovals { state.removalsResume = BootClock.now() + Self.removalPause }
+            if pausesRemovals { pauseRemovals(&state) }
             state.pending.add(error, to: inode, scope)
             if let parent { state.pending.add(state.error, to: parent, .anyChange) }
             guard state.counted[inode] == nil else { return }
@@ -99,10 +103,27 @@ package final class LossLog: Sendable {
         }
     }
 
-    /// The takeover may have interrupted the refusal of destructive calls.
-    package func restartRemovalPause() {
-        state.withLock {
-            if $0.failsSync { $0.removalsResume = BootClock.now() + Self.removalPause }
+    private func pauseRemovals(_ state: inout State) {
+        state.removalsResume = BootClock.now() + Self.removalPause
+        recovery?.set(&state.resumedRecord, to: nil)
+    }
+
+    /// A crash may have interrupted the refusal of destructive calls, which then starts again.
+    package func inheritRemovalPause(afterCrash: Bool) {
+        state.withLock { state in
+            state.knowsRemovalPause = true
+            if afterCrash, state.failsSync, state.resumedRecord == .none { pauseRemovals(&state) }
+        }
+    }
+
+    /// Tells a successor whether the refusal has run out. Call it periodically.
+    package func recordRemovalPause() {
+        state.withLock { state in
+            let hasRunOut = state.failsSync && BootClock.now() >= state.removalsResume
+            guard state.knowsRemovalPause, hasRunOut == (state.resumedRecord == .none) else {
+                return
+            }
+            recovery?.set(&state.resumedRecord, to: hasRunOut ? .removalsResumed : nil)
         }
     }
 
@@ -139,6 +160,7 @@ package final class LossLog: Sendable {
                 if failsNameSync { state.failsNameSync = true }
                 recordSummary(&state)
                 recovery?.remove(entry)
+            case .removalsResumed: state.resumedRecord = entry
             case .lostPath(let inode, let path):
                 state.counted.set(inode, to: true)
                 state.firstPaths.append(path)
@@ -203,6 +225,7 @@ package final class LossLog: Sendable {
     /// A destructive call fails if it has begun before a loss or shortly after it, unless a sync of
     /// the mount has reported the loss. The lost files may be that content's new copy (K19).
     package func refusesRemoval(begun: Instant) -> Bool {
-        state.withLock { begun < $0.removalsResume }
+        recordRemovalPause()
+        return state.withLock { begun < $0.removalsResume }
     }
 }

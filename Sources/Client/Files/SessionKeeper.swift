@@ -39,6 +39,7 @@ struct SessionKeeper: Sendable {
         var due = BootClock.now() + Limits.sessionRenewal
         while threads.pause(.untilPoll) {
             releaseForgotten()
+            data.losses.recordRemovalPause()
             if awaitsTakeover, table.isComplete { (due, awaitsTakeover) = (.zero, false) }
             guard BootClock.now() >= due else { continue }
             let isRenewed = renew()

@@ -231,7 +231,7 @@ private struct Takeover {
         if !inheritance.failures.isEmpty || client.lossSummary != nil {
             client.data.budget.noteLoss()
         }
-        if !inheritance.isSettled { client.data.losses.restartRemovalPause() }
+        client.data.losses.inheritRemovalPause(afterCrash: !inheritance.isSettled)
         guard !unsynced.isEmpty else { return }
         client.data.reportLoss(
             of: unsynced, in: [], "unsynced changes are lost with the previous process")

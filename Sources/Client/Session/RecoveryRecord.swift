@@ -19,6 +19,8 @@ package enum RecoveryRecord: Equatable {
     case failures(InodeID, count: UInt64, reported: UInt64, FileError)
     /// The number of files with lost changes, and the syncs that have yet to report the error.
     case losses(count: UInt64, FileError, failsSync: Bool, failsNameSync: Bool)
+    /// A loss is unreported, but its refusal of destructive calls has run out.
+    case removalsResumed
     case lostPath(InodeID, String)
     /// A file or directory whose next `fsync` must fail in a successor; 0 stands for all.
     case lostIn(InodeID)
@@ -84,6 +86,7 @@ extension RecoveryRecord {
         case .lostPath(let inode, let path):
             writer.put(tag: 9, inode)
             writer.writeBytes(path.utf8.suffix(Self.nameLength))
+        case .removalsResumed: writer.write(15 as UInt8)
         case .lostIn(let inode): writer.put(tag: 10, inode)
         case .retained(let inode):
             writer.write(11 as UInt8)
@@ -125,6 +128,7 @@ extension RecoveryRecord {
         case 12: self = try .alias(node: reader.get(), parent: reader.get())
         case 13: self = try .directory(reader.get(), Self.readPlace(&reader))
         case 14: self = try .sized(reader.get(), truncation: reader.get())
+        case 15: self = .removalsResumed
         case let tag: throw .invalid(field: "recovery record", value: UInt64(tag))
         }
     }
