@@ -275,9 +275,14 @@ extension [Sample] {
             holder = try node.startHolder()
             #expect(holder.samples[.mounts] == 1)
             old.stop()
-            #expect(node.mountCount == 2)
+            let previous = exchange(&holder, with: try node.startHolder())
+            previous.stop()
+            #expect(node.mountCount == 2 && holder.samples[.mounts] == 1)
             try node.startPlugin()
-            try append("after the deletion of both pods")
+            try eventually("the plugin has the holder's mount") {
+                node.plugin.samples[.mounts] == 1
+            }
+            try append("after a new holder on a node without a plugin")
 
             node.killMount()
             try eventually("the mount has a new process", limit: 120) {

@@ -2,6 +2,9 @@
 //
 // The active plugin stays connected. The holder first lists its mounts, and then follows the
 // plugin's `keep` and `drop`.
+//
+// Invariant: a new holder that waits for the previous one is ready only with a copy of its mounts.
+// A rolling update thus ends no mount, even on a node without a plugin.
 
 package import Base
 import Logging
@@ -32,7 +35,7 @@ package final class Holder: Sendable {
 
     /// Why the holder is not ready.
     package var obstacle: String? {
-        state.withLock { $0.isReady } ? nil : "waiting for the mounts of the plugin"
+        state.withLock { $0.isReady } ? nil : "waiting for the mounts of the node"
     }
     package var samples: [Sample] {
         state.withLock {
@@ -47,6 +50,7 @@ package final class Holder: Sendable {
         NamedThread.detach("holder") { [self] in
             repeatUntil(stopped, log) {
                 guard let lock = try directory.lock(.holder) else {
+                    try copyPredecessor()
                     throw DriverError(.unavailable, "waiting for the previous holder to exit")
                 }
                 try withExtendedLifetime(lock) { try serve(directory.listen(as: .holder)) }
@@ -60,6 +64,16 @@ package final class Holder: Sendable {
     package func stop() {
         stopped.signal()
         ended.wait()
+    }
+
+    /// A holder of any release lists its mounts to whoever connects.
+    private func copyPredecessor() throws {
+        guard let previous = try directory.connect(to: .holder) else { return }
+        let mounts = try previous.receiveList(within: .seconds(10))
+        state.withLock { state in
+            state.mounts = Dictionary(mounts.map { ($0.token, $0) }) { $1 }
+            (state.isReady, state.lastContact) = (true, BootClock.now())
+        }
     }
 
     private func serve(_ listener: ChannelListener) throws {

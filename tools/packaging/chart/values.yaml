@@ -7,6 +7,10 @@ root: /kubernetes
 # The name of the CSI driver. Existing volumes refer to it.
 driverName: csi.martlet
 clusterDomain: cluster.local
+# File, ReadWriteOnceWithFSType or None. With None, a pod's fsGroup changes no file.
+fsGroupPolicy: File
+# A ResourceQuota that admits the system's priority classes: true, false, or auto for GKE.
+priorityQuota: auto
 
 image:
   repository: localhost/martlet
@@ -42,10 +46,12 @@ snapshots:
   deletionPolicy: Delete
 
 controller:
+  replicas: 1
   extraArgs: []
   priorityClassName: system-cluster-critical
   resources:
     requests: {cpu: 10m, memory: 64Mi}
+  podLabels: {}
   podAnnotations: {}
   nodeSelector: {}
   tolerations: []
@@ -59,11 +65,15 @@ sidecars:
 
 # The plugin and the holder. They have no limits, because all mounts of a node run in the plugin.
 node:
+  # The kubelet's --root-dir, exactly as it is given there.
   kubeletDirectory: /var/lib/kubelet
   # The holder aborts the mounts after this time without a plugin.
   abortAfter: 10m
+  # Empty for the runtime's default.
+  holderSELinuxType: spc_t
   priorityClassName: system-node-critical
   requests: {cpu: 50m, memory: 256Mi}
+  podLabels: {}
   podAnnotations: {}
   nodeSelector: {}
   tolerations:
@@ -75,6 +85,8 @@ cell:
   goal: 3
   # With `required`, no two servers of a role share a node. Use it in production.
   antiAffinity: preferred
+  # A node label, such as topology.kubernetes.io/zone. The servers of each role spread evenly over it.
+  spreadOver: ""
   priorityClassName: system-cluster-critical
   masters:
     # 1, 3, 5 or 7. It cannot change after the installation.
@@ -85,6 +97,7 @@ cell:
     extraArgs: []
     resources:
       requests: {cpu: 100m, memory: 256Mi}
+    podLabels: {}
     podAnnotations: {}
     nodeSelector: {}
     tolerations: []
@@ -95,6 +108,7 @@ cell:
     extraArgs: []
     resources:
       requests: {cpu: 100m, memory: 256Mi}
+    podLabels: {}
     podAnnotations: {}
     nodeSelector: {}
     tolerations: []
@@ -118,6 +132,7 @@ s3:
   priorityClassName: ""
   resources:
     requests: {cpu: 100m, memory: 256Mi}
+  podLabels: {}
   podAnnotations: {}
   nodeSelector: {}
   tolerations: []

@@ -1,38 +1,11 @@
 #!/bin/sh
-# Creates the Secrets with keys that are missing. It never replaces one, and can be repeated.
-set -eu
-umask 077
-cd /tmp
-account=/var/run/secrets/kubernetes.io/serviceaccount
-case ${KUBERNETES_SERVICE_HOST:?} in
-*:*) server="[$KUBERNETES_SERVICE_HOST]" ;;
-*) server=$KUBERNETES_SERVICE_HOST ;;
-esac
-secrets=https://$server:${KUBERNETES_SERVICE_PORT:?}/api/v1/namespaces/$(cat $account/namespace)/secrets
-
-fail() {
-    echo "martlet: $*" >&2
-    exit 1
-}
-
-request() { # request URL [OPTION...]: sets `status`, and leaves the body in the file `reply`
-    printf 'Authorization: Bearer %s\n' "$(cat $account/token)" >header
-    status=$(curl -sS --max-time 30 --cacert $account/ca.crt -H @header -o reply -w '%{http_code}' "$@")
-}
-
-load() { # load SECRET FILE: fails if the Secret does not exist
-    request "$secrets/$1?pretty=false" || fail "the Kubernetes API cannot be reached"
-    [ "$status" != 404 ] || return 1
-    [ "$status" = 200 ] || fail "cannot read the Secret $1: $(cat reply)"
-    item=$(grep -oP '"data":\{[^}]*"key":"\K[^"]+' reply) || fail "the Secret $1 has no item named key"
-    echo "$item" | base64 -d >"$2"
-}
+# Follows api.sh. Creates the Secrets with keys that are missing. It never replaces one.
 
 store() { # store SECRET FILE
     printf '{"metadata":{"name":"%s","labels":{"app.kubernetes.io/name":"martlet"}},"data":{"key":"%s"}}' \
         "$1" "$(base64 -w 0 "$2")" >secret
-    request "$secrets" -H 'Content-Type: application/json' --data-binary @secret
-    [ "$status" = 201 ] || fail "cannot create the Secret $1: $(cat reply)"
+    request secrets 201 -H 'Content-Type: application/json' --data-binary @secret ||
+        fail "cannot create the Secret $1: $(cat reply)"
     echo "created the Secret $1"
 }
 
@@ -54,11 +27,17 @@ provide() { # provide SECRET NAME PATH OPTION
     store "$1" "$2.key"
 }
 
-rm -f ./*.key
-export MARTLET_KEY=/tmp/cell.key
 if ! load "${CELL_SECRET:?}" cell.key; then
     [ "${CREATES_CELL:?}" = true ] || fail "the Secret $CELL_SECRET does not exist (keys.cellSecret)"
-    martlet init --masters "${MARTLET_CELL:?}" --key cell.key >/dev/null
+    for secret in "${CONTROLLER_SECRET:?}" "${NODE_SECRET:?}"; do
+        ! request "secrets/$secret" 200 || refuse_new_key "the Secret $secret exists"
+    done
+    # A master cannot start without the key. The request carries nothing secret.
+    for master in $(echo "${MARTLET_CELL:?}" | grep -o '[^,]*'); do
+        ! curl -sk --max-time 5 -o /dev/null "https://$master/ready" ||
+            refuse_new_key "the master $master is running"
+    done
+    martlet init --masters "$MARTLET_CELL" --key cell.key >/dev/null
     store "$CELL_SECRET" cell.key
 fi
 attempts=0
@@ -68,6 +47,6 @@ until martlet key list --deadline 10 >/dev/null; do
     echo "waiting for the masters"
     sleep 2
 done
-provide "${CONTROLLER_SECRET:?}" "${KEY_PREFIX:?}-controller" "${ROOT:?}" --manage-volumes
-provide "${NODE_SECRET:?}" "$KEY_PREFIX-node" "$ROOT/volumes" --no-root-squash
+provide "$CONTROLLER_SECRET" "${KEY_PREFIX:?}-controller" "${ROOT:?}" --manage-volumes
+provide "$NODE_SECRET" "$KEY_PREFIX-node" "$ROOT/volumes" --no-root-squash
 echo "all keys exist"

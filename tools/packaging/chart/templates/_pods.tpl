@@ -8,13 +8,50 @@ terminationMessagePolicy: FallbackToLogsOnError
 {{- define "martlet.placement" -}}
 enableServiceLinks: false
 priorityClassName: {{ last . | quote }}
-nodeSelector: {{- toYaml (merge (dict "kubernetes.io/os" "linux") (index . 1).nodeSelector) | nindent 2 }}
+nodeSelector: {{- toYaml (merge (dict "kubernetes.io/os" "linux") ((index . 1).nodeSelector | default dict)) | nindent 2 }}
 {{- with (index . 1).tolerations }}
 tolerations: {{- toYaml . | nindent 2 }}
 {{- end }}
 {{- with (first .).Values.imagePullSecrets }}
 imagePullSecrets: {{- toYaml . | nindent 2 }}
 {{- end }}
+{{- end }}
+
+{{/* Prefers different nodes for the pods of a Deployment. Takes (list $ COMPONENT). */}}
+{{- define "martlet.spread" -}}
+topologySpreadConstraints:
+  - maxSkew: 1
+    topologyKey: kubernetes.io/hostname
+    whenUnsatisfiable: ScheduleAnyway
+    labelSelector:
+      matchLabels: {{- include "martlet.selector" . | nindent 8 }}
+{{- end }}
+
+{{/* The metadata of a pod. Takes (list $ COMPONENT VALUES). */}}
+{{- define "martlet.podMetadata" -}}
+{{- $own := include "martlet.labels" (initial .) | fromYaml -}}
+labels: {{- toYaml (merge $own ((last .).podLabels | default dict)) | nindent 2 }}
+annotations: {{- toYaml (last .).podAnnotations | nindent 2 }}
+{{- end }}
+
+{{/* A command that runs files of the chart as one script. Takes (list $ FILES WORD...). */}}
+{{- define "martlet.script" -}}
+command:
+  - sh
+  - -c
+  - |
+    {{- range index . 1 }}
+    {{- (first $).Files.Get (printf "files/%s" .) | replace "$" "$$" | nindent 4 }}
+    {{- end }}
+  - {{ last (index . 1) }}
+  {{- range slice . 2 }}
+  - {{ . }}
+  {{- end }}
+{{- end }}
+
+{{/* The command of a server. Takes (list $ WORD...). */}}
+{{- define "martlet.serve" -}}
+{{ include "martlet.script" (concat (list (first .) (list "serve.sh")) (rest .)) }}
 {{- end }}
 
 {{/* The security context of a pod that runs as the image's user. */}}

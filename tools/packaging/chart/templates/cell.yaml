@@ -42,9 +42,7 @@ spec:
   selector:
     matchLabels: {{- include "martlet.selector" $component | nindent 6 }}
   template:
-    metadata:
-      labels: {{- include "martlet.labels" $component | nindent 8 }}
-      annotations: {{- toYaml $values.podAnnotations | nindent 8 }}
+    metadata: {{- include "martlet.podMetadata" (append $component $values) | nindent 6 }}
     spec:
       {{- include "martlet.placement" (list $ $values $cell.priorityClassName) | nindent 6 }}
       automountServiceAccountToken: false
@@ -61,15 +59,17 @@ spec:
             - weight: 100
               podAffinityTerm: {{- toYaml $term | nindent 16 }}
           {{- end }}
+      {{- with $cell.spreadOver }}
+      topologySpreadConstraints:
+        - maxSkew: 1
+          topologyKey: {{ . | quote }}
+          whenUnsatisfiable: DoNotSchedule
+          labelSelector: {{- toYaml $term.labelSelector | nindent 12 }}
+      {{- end }}
       containers:
         - name: {{ $role }}
           {{- include "martlet.image" $ | nindent 10 }}
-          command:
-            - sh
-            - -c
-            - | {{- $.Files.Get "files/serve.sh" | replace "$" "$$" | nindent 14 }}
-            - serve.sh
-            - {{ $role }}
+          {{- include "martlet.serve" $component | nindent 10 }}
             {{- include "martlet.arguments" $values.extraArgs | nindent 12 }}
           env:
             - {name: MARTLET_CELL, value: {{ include "martlet.masters" $ | quote }}}

@@ -1,3 +1,36 @@
+{{- define "martlet.storageClass" -}}
+{{- with .Values.storageClass -}}
+apiVersion: storage.k8s.io/v1
+kind: StorageClass
+metadata:
+  name: {{ .name | quote }}
+  labels: {{- include "martlet.labels" (list $ "driver") | nindent 4 }}
+  annotations:
+    argocd.argoproj.io/sync-options: Force=true,Replace=true
+    {{- if .default }}
+    storageclass.kubernetes.io/is-default-class: "true"
+    {{- end }}
+provisioner: {{ $.Values.driverName | quote }}
+reclaimPolicy: {{ .reclaimPolicy }}
+allowVolumeExpansion: true
+volumeBindingMode: Immediate
+{{- with .parameters }}
+parameters:
+  {{- range $name, $value := . }}
+  {{ $name }}: {{ include "martlet.parameter" $value | quote }}
+  {{- end }}
+{{- end }}
+{{- with .mountOptions }}
+mountOptions: {{- toYaml . | nindent 2 }}
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{- /* Helm would print a million as 1e+06. */}}
+{{- define "martlet.parameter" -}}
+{{ ternary . (int64 .) (kindIs "string" .) }}
+{{- end -}}
+
 apiVersion: storage.k8s.io/v1
 kind: CSIDriver
 metadata:
@@ -6,34 +39,24 @@ metadata:
 spec:
   attachRequired: false
   podInfoOnMount: false
-  fsGroupPolicy: File
+  fsGroupPolicy: {{ .Values.fsGroupPolicy | default "File" }}
   volumeLifecycleModes: [Persistent]
-{{- with .Values.storageClass }}
-{{- if .create }}
+{{- if .Values.storageClass.create }}
+{{- $class := include "martlet.storageClass" . | fromYaml }}
 ---
-apiVersion: storage.k8s.io/v1
-kind: StorageClass
-metadata:
-  name: {{ .name | quote }}
-  labels: {{- include "martlet.labels" (list $ "driver") | nindent 4 }}
-  {{- if .default }}
-  annotations:
-    storageclass.kubernetes.io/is-default-class: "true"
-  {{- end }}
-provisioner: {{ $.Values.driverName | quote }}
-reclaimPolicy: {{ .reclaimPolicy }}
-allowVolumeExpansion: true
-volumeBindingMode: Immediate
-{{- with .parameters }}
-parameters:
-  {{- /* Helm would print a million as 1e+06. */}}
-  {{- range $name, $value := . }}
-  {{ $name }}: {{ ternary $value (int64 $value) (kindIs "string" $value) | quote }}
-  {{- end }}
-{{- end }}
-{{- with .mountOptions }}
-mountOptions: {{- toYaml . | nindent 2 }}
-{{- end }}
+{{ toYaml $class }}
+{{- /*
+Kubernetes cannot change a StorageClass, so a hook deletes it and creates the new one. Existing
+volumes are not affected. `lookup` finds nothing if the chart is only rendered.
+*/ -}}
+{{- if lookup "v1" "Namespace" "" "default" }}
+{{- $live := lookup "storage.k8s.io/v1" "StorageClass" "" $class.metadata.name }}
+{{- $owner := dict "meta.helm.sh/release-name" .Release.Name "meta.helm.sh/release-namespace" .Release.Namespace }}
+{{- $isOwn := eq (toJson $owner) (toJson (pick (dig "metadata" "annotations" dict $live) "meta.helm.sh/release-name" "meta.helm.sh/release-namespace")) }}
+{{- $differs := ne (toJson (pick $live "provisioner" "reclaimPolicy" "parameters")) (toJson (pick $class "provisioner" "reclaimPolicy" "parameters")) }}
+{{- $hook := dict "helm.sh/hook" (ternary "pre-upgrade,pre-rollback" "pre-rollback" (and $isOwn $differs)) }}
+---
+{{ toYaml (merge (dict "metadata" (dict "annotations" (merge $hook $owner))) $class) }}
 {{- end }}
 {{- end }}
 {{- if include "martlet.snapshots" . }}

@@ -9,21 +9,20 @@ apiVersion: apps/v1
 kind: Deployment
 metadata: {{- include "martlet.metadata" $component | nindent 2 }}
 spec:
-  replicas: 1
+  replicas: {{ int (.Values.controller.replicas | default 1) }}
   selector:
     matchLabels: {{- include "martlet.selector" $component | nindent 6 }}
   template:
-    metadata:
-      labels: {{- include "martlet.labels" $component | nindent 8 }}
-      annotations: {{- toYaml .Values.controller.podAnnotations | nindent 8 }}
+    metadata: {{- include "martlet.podMetadata" (append $component .Values.controller) | nindent 6 }}
     spec:
       {{- include "martlet.placement" (list . .Values.controller .Values.controller.priorityClassName) | nindent 6 }}
       serviceAccountName: {{ include "martlet.name" . }}-controller
       securityContext: {{- include "martlet.user" . | nindent 8 }}
+      {{- include "martlet.spread" $component | nindent 6 }}
       containers:
         - name: controller
           {{- include "martlet.image" . | nindent 10 }}
-          command: [martlet-csi, controller]
+          {{- include "martlet.serve" (list . "martlet-csi" "controller") | nindent 10 }}
           args:
             - --name={{ .Values.driverName }}
             - {{ printf "--cell=%s" (include "martlet.masters" .) | quote }}

@@ -38,11 +38,13 @@ metadata:
   name: {{ $name }}-{{ list .Release.Revision .Chart.Version .Values | toJson | sha256sum | trunc 8 }}
   namespace: {{ .Release.Namespace | quote }}
   labels: {{- include "martlet.labels" $component | nindent 4 }}
+  annotations:
+    # Argo CD runs the Job again in each sync.
+    argocd.argoproj.io/sync-options: Force=true,Replace=true
 spec:
   backoffLimit: 8
   template:
-    metadata:
-      labels: {{- include "martlet.labels" $component | nindent 8 }}
+    metadata: {{- include "martlet.podMetadata" (append $component (pick .Values.controller "podLabels")) | nindent 6 }}
     spec:
       {{- include "martlet.placement" (list . .Values.controller .Values.controller.priorityClassName) | nindent 6 }}
       restartPolicy: Never
@@ -51,10 +53,7 @@ spec:
       containers:
         - name: keys
           {{- include "martlet.image" . | nindent 10 }}
-          command:
-            - sh
-            - -c
-            - | {{- .Files.Get "files/keys.sh" | replace "$" "$$" | nindent 14 }}
+          {{- include "martlet.script" (list . (list "api.sh" "keys.sh")) | nindent 10 }}
           env:
             - {name: MARTLET_CELL, value: {{ include "martlet.masters" . | quote }}}
             - {name: CREATES_CELL, value: {{ .Values.cell.enabled | quote }}}

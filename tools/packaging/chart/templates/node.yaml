@@ -11,9 +11,7 @@ spec:
     type: RollingUpdate
     rollingUpdate: {maxSurge: 1, maxUnavailable: 0}
   template:
-    metadata:
-      labels: {{- include "martlet.labels" (list . "plugin") | nindent 8 }}
-      annotations: {{- toYaml $node.podAnnotations | nindent 8 }}
+    metadata: {{- include "martlet.podMetadata" (list . "plugin" $node) | nindent 6 }}
     spec:
       {{- include "martlet.placement" (list . $node $node.priorityClassName) | nindent 6 }}
       automountServiceAccountToken: false
@@ -23,7 +21,7 @@ spec:
       containers:
         - name: plugin
           {{- include "martlet.image" . | nindent 10 }}
-          command: [martlet-csi, node]
+          {{- include "martlet.serve" (list . "martlet-csi" "node") | nindent 10 }}
           args:
             - --name={{ .Values.driverName }}
             - {{ printf "--cell=%s" (include "martlet.masters" .) | quote }}
@@ -57,13 +55,12 @@ metadata: {{- include "martlet.metadata" (list . "holder") | nindent 2 }}
 spec:
   selector:
     matchLabels: {{- include "martlet.selector" (list . "holder") | nindent 6 }}
-  # The mounts end if the plugin and the holder stop together, so no upgrade restarts the holder.
+  # The new pod is ready when it has copies of the old one's descriptors.
   updateStrategy:
-    type: OnDelete
+    type: RollingUpdate
+    rollingUpdate: {maxSurge: 1, maxUnavailable: 0}
   template:
-    metadata:
-      labels: {{- include "martlet.labels" (list . "holder") | nindent 8 }}
-      annotations: {{- toYaml $node.podAnnotations | nindent 8 }}
+    metadata: {{- include "martlet.podMetadata" (list . "holder" $node) | nindent 6 }}
     spec:
       {{- include "martlet.placement" (list . $node $node.priorityClassName) | nindent 6 }}
       automountServiceAccountToken: false
@@ -71,10 +68,14 @@ spec:
         runAsUser: 0
         runAsGroup: 0
         seccompProfile: {type: RuntimeDefault}
+        # SELinux keeps an ordinary container out of the kubelet's directory.
+        {{- with dig "holderSELinuxType" "spc_t" $node }}
+        seLinuxOptions: {type: {{ . | quote }}}
+        {{- end }}
       containers:
         - name: holder
           {{- include "martlet.image" . | nindent 10 }}
-          command: [martlet-csi, holder]
+          {{- include "martlet.serve" (list . "martlet-csi" "holder") | nindent 10 }}
           args:
             - --directory={{ $directory }}
             - --abort-after={{ $node.abortAfter }}

@@ -34,20 +34,13 @@ spec:
   selector:
     matchLabels: {{- include "martlet.selector" $component | nindent 6 }}
   template:
-    metadata:
-      labels: {{- include "martlet.labels" $component | nindent 8 }}
-      annotations: {{- toYaml $s3.podAnnotations | nindent 8 }}
+    metadata: {{- include "martlet.podMetadata" (append $component $s3) | nindent 6 }}
     spec:
       {{- include "martlet.placement" (list . $s3 $s3.priorityClassName) | nindent 6 }}
       automountServiceAccountToken: false
       terminationGracePeriodSeconds: 60
       securityContext: {{- include "martlet.user" . | nindent 8 }}
-      topologySpreadConstraints:
-        - maxSkew: 1
-          topologyKey: kubernetes.io/hostname
-          whenUnsatisfiable: ScheduleAnyway
-          labelSelector:
-            matchLabels: {{- include "martlet.selector" $component | nindent 14 }}
+      {{- include "martlet.spread" $component | nindent 6 }}
       {{- /* The directory of a client key exists. */}}
       {{- if not .Values.keys.s3Secret }}
       initContainers:
@@ -65,7 +58,7 @@ spec:
       containers:
         - name: s3
           {{- include "martlet.image" . | nindent 10 }}
-          command: [martlet, s3, serve]
+          {{- include "martlet.serve" (list . "martlet" "s3" "serve") | nindent 10 }}
           args:
             {{- include "martlet.arguments" (concat $arguments $s3.extraArgs) | nindent 12 }}
           env:

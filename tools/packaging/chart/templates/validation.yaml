@@ -24,10 +24,19 @@
 {{- fail "a client key cannot issue a certificate: with keys.s3Secret, set s3.tlsSecret, or add --plain to s3.extraArgs" -}}
 {{- end -}}
 
-{{- with $class.parameters.goal -}}
-{{- if not (regexMatch "^([1-7]|inherit)$" (toString .)) -}}
-{{- fail "storageClass.parameters.goal must be from 1 to 7, or inherit" -}}
+{{- $rules := dict
+  "goal" (list "^([1-7]|inherit)$" "from 1 to 7, or inherit")
+  "files" (list "^([1-9][0-9]{1,8}|[1-3][0-9]{9}|[1-9][0-9]{0,8}[kKmMgG]|none)$" "a number from 10 on, such as 50000 or 50k, or none")
+  "keepDeleted" (list "^([0-9]{1,9}s?|[0-9]{1,7}m|[0-9]{1,6}h|[0-9]{1,4}d)$" "a duration such as 0, 45m, 24h or 7d") -}}
+{{- range $name, $value := $class.parameters -}}
+{{- if not (regexMatch (first (get $rules $name)) (include "martlet.parameter" $value)) -}}
+{{- fail (printf "storageClass.parameters.%s must be %s" $name (last (get $rules $name))) -}}
 {{- end -}}
+{{- end -}}
+
+{{- $running := lookup "apps/v1" "StatefulSet" .Release.Namespace (printf "%s-master" (include "martlet.name" .)) -}}
+{{- if and $running (not $cell.enabled) -}}
+{{- fail "cell.enabled=false would stop the release's cell. If that is intended, first delete its StatefulSets" -}}
 {{- end -}}
 
 {{- if $cell.enabled -}}
@@ -45,7 +54,6 @@
 {{- end -}}
 
 {{- $count := int $cell.masters.replicas -}}
-{{- $running := lookup "apps/v1" "StatefulSet" .Release.Namespace (printf "%s-master" (include "martlet.name" .)) -}}
 {{- $founders := dig "metadata" "annotations" "martlet/masters" (toString $count) $running -}}
 {{- if ne $founders (toString $count) -}}
 {{- fail (printf "cell.masters.replicas cannot change: the cell was created with %s masters" $founders) -}}

@@ -1,0 +1,34 @@
+#!/bin/sh
+# Follows api.sh. Refuses values that would cost the cell its quorum, its key or replicas.
+# It goes by the servers' claims, because they outlive a release.
+request persistentvolumeclaims 200 || fail "the namespace does not exist"
+cp reply claims
+
+claimed() { # claimed ROLE: the numbers of the servers that have a claim
+    grep -oP "\"metadata\":\{\"name\":\"data-${NAME:?}-$1-\K[0-9]+(?=\")" claims || :
+}
+
+last=0
+for number in $(claimed master); do
+    [ "$number" -le "$last" ] || last=$number
+done
+if [ "$last" -gt 0 ]; then
+    # The number of masters is odd, so the claim of the last one may be missing.
+    founders=$((last / 2 * 2 + 1))
+    [ "${MASTERS:?}" = $founders ] ||
+        fail "cell.masters.replicas cannot change: the cell was created with $founders masters"
+    load "${CELL_SECRET:?}" cell.key || refuse_new_key "the masters' claims exist"
+fi
+
+for number in $(claimed chunkserver); do
+    [ "$number" -gt "${CHUNKSERVERS:?}" ] || continue
+    name=$NAME-chunkserver-$number
+    refusal="cell.chunkservers.replicas=$CHUNKSERVERS would stop $name"
+    [ -e servers ] || martlet chunkserver list --json >servers ||
+        fail "$refusal, and the cell cannot say whether that server still has data." \
+            "Set the value to $number or more."
+    ! grep -qP "\"name\" *: *\"$name\"" servers ||
+        fail "$refusal, which is still part of the cell. First run" \
+            "'martlet chunkserver drain $name' and 'martlet chunkserver remove $name'."
+done
+echo "the values fit the cell"
