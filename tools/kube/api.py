@@ -49,7 +49,7 @@ def credentials() -> tuple[ssl.SSLContext, str]:
 def request(method: str, path: str, body: Object | None = None) -> str:
     context, token = credentials()
     kind = "application/merge-patch+json" if method == "PATCH" else "application/json"
-    connection = http.client.HTTPSConnection(API_ADDRESS, context=context, timeout=90)
+    connection = http.client.HTTPSConnection(API_ADDRESS, 443, context=context, timeout=90)
     try:
         headers = {"Authorization": token, "Content-Type": kind}
         connection.request(method, path, json.dumps(body) if body else None, headers)
@@ -97,9 +97,10 @@ def patch(resource: str, name: str, /, namespace: str = "default", **fields: Any
     request("PATCH", f"{location(resource, namespace)}/{name}{end}", fields)
 
 
-def delete(resource: str, name: str, namespace: str = "default") -> None:
+def delete(resource: str, name: str, namespace: str = "default", at_once: bool = False) -> None:
     try:
-        request("DELETE", f"{location(resource, namespace)}/{name}")
+        options = {"gracePeriodSeconds": 0} if at_once else None
+        request("DELETE", f"{location(resource, namespace)}/{name}", options)
     except Refusal as refusal:
         if refusal.status != 404:
             raise

@@ -3,17 +3,38 @@
 import subprocess
 import time
 from collections.abc import Callable
+from ipaddress import IPv4Network, IPv6Network
 from pathlib import Path
-from typing import TypeVar
+from typing import NamedTuple, TypeVar
 
 # isolate.sh binds these three folders.
 TOOLS = Path("/run/test/tools")
 PACKAGES = Path("/run/test/packages")
 STATE = Path("/run/test/state")
 
-# These addresses exist only in the cluster's network namespace.
-API_ADDRESS = "10.96.0.1"
-NODE_ADDRESS = "10.244.0.1"
+
+class Network(NamedTuple):
+    """These addresses exist only in the cluster's network namespace."""
+
+    services: IPv4Network | IPv6Network
+    pods: IPv4Network | IPv6Network
+
+    def node(self, number: int, offset: int = 0) -> str:
+        """A node has a block of 100 addresses. Its pods get those after its own."""
+        return str(self.pods[100 * (number - 1) + 1 + offset])
+
+
+def bracketed(address: str) -> str:
+    return f"[{address}]" if ":" in address else address
+
+
+IS_IPV6 = (STATE / "ipv6").exists()
+NETWORK = (
+    Network(IPv6Network("fd00:96::/112"), IPv6Network("fd00:244::/64"))
+    if IS_IPV6
+    else Network(IPv4Network("10.96.0.0/24"), IPv4Network("10.244.0.0/24"))
+)
+API_ADDRESS = str(NETWORK.services[1])
 TEST_IMAGE = "localhost/test:1"
 ENVIRONMENT = {
     "PATH": f"{PACKAGES}/conda/bin:{PACKAGES}/debian/usr/bin:{PACKAGES}/debian/usr/sbin:"

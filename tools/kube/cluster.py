@@ -43,7 +43,7 @@ class Cluster:
             return None
         return int(pid) if pid in members else None
 
-    def start(self, outlives_caller: bool) -> None:
+    def start(self, outlives_caller: bool, is_ipv6: bool) -> None:
         self.remove()
         packages.download(self.packages)
         self.state.mkdir(mode=0o700)
@@ -54,6 +54,8 @@ class Cluster:
         self.cgroup.mkdir(exist_ok=True)
         if outlives_caller:
             (self.state / "kept").touch()
+        if is_ipv6:
+            (self.state / "ipv6").touch()
         command = ["unshare", *NAMESPACES, "--fork", "--propagation=private", "bash"]
         folders = [str(folder) for folder in (TOOLS, self.packages, self.state)]
         with (self.state / "node.log").open("w") as log:

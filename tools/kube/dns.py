@@ -6,9 +6,9 @@ import sys
 import time
 
 from . import api
-from .base import NODE_ADDRESS, Failure
+from .base import IS_IPV6, NETWORK, Failure
 
-A_RECORD = 1
+FAMILY, RECORD_TYPE = (socket.AF_INET6, 28) if IS_IPV6 else (socket.AF_INET, 1)
 NO_SUCH_NAME = 3
 
 
@@ -29,17 +29,18 @@ def answer(query: bytes, addresses: dict[str, str]) -> bytes:
         labels.append(query[end + 1 : end + 1 + length].decode().lower())
         end += 1 + length
     address, record = addresses.get(".".join(labels)), b""
-    if address and int.from_bytes(query[end + 1 : end + 3]) == A_RECORD:
+    if address and int.from_bytes(query[end + 1 : end + 3]) == RECORD_TYPE:
+        packed = socket.inet_pton(FAMILY, address)
         # A pointer to the question's name, the type, the class, the lifetime and the length.
-        record = struct.pack("!HHHIH", 0xC00C, A_RECORD, 1, 1, 4) + socket.inet_aton(address)
+        record = struct.pack("!HHHIH", 0xC00C, RECORD_TYPE, 1, 1, len(packed)) + packed
     flags = 0x8580 | (0 if address else NO_SUCH_NAME)
     counts = struct.pack("!HHHHH", flags, 1, bool(record), 0, 0)
     return query[:2] + counts + query[12 : end + 5] + record
 
 
 def serve() -> None:
-    listener = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
-    listener.bind((NODE_ADDRESS, 53))
+    listener = socket.socket(FAMILY, socket.SOCK_DGRAM)
+    listener.bind((NETWORK.node(1), 53))
     addresses: dict[str, str] = {}
     expiry = 0.0
     while True:

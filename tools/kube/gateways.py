@@ -6,7 +6,7 @@ from contextlib import contextmanager
 
 from . import api
 from .api import name_of
-from .base import STATE, expect, expect_failure, run, wait
+from .base import STATE, bracketed, expect, expect_failure, run, wait
 from .site import (
     NAMESPACE,
     await_release,
@@ -35,7 +35,7 @@ def endpoints() -> list[str]:
 def request(login: str, address: str, path: str, body: str | None = None) -> str:
     """A GET, or with a body a PUT. The certificate must be valid for the Service's name."""
     command = ["curl", "--silent", "--show-error", "--fail-with-body", "--user", login]
-    command += ["--cacert", str(AUTHORITY), "--resolve", f"{HOST}:9000:{address}"]
+    command += ["--cacert", str(AUTHORITY), "--resolve", f"{HOST}:9000:{bracketed(address)}"]
     # Debian 12's curl does not add the header with the body's hash.
     command += [
         "--aws-sigv4",

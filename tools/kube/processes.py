@@ -5,10 +5,10 @@ from contextlib import suppress
 from pathlib import Path
 
 
-def martlet_mounts() -> dict[str, int]:
+def martlet_mounts(pid: int | str = "self") -> dict[str, int]:
     """The FUSE connection of each mount point."""
     found = {}
-    for line in Path("/proc/self/mountinfo").read_text().splitlines():
+    for line in Path(f"/proc/{pid}/mountinfo").read_text().splitlines():
         fields = line.split()
         if " - fuse.martlet " in line:
             found[fields[4]] = int(fields[2].partition(":")[2])

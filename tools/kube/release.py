@@ -6,6 +6,7 @@ import json
 from . import api, processes
 from .api import is_ready, name_of
 from .base import Failure, expect, expect_failure, run, succeeds, wait
+from .hazards import kill
 from .site import (
     CHART,
     NAMESPACE,
@@ -29,6 +30,7 @@ from .site import (
 
 OWNERS = ("cell", "controller", "node")
 SERVERS = ("master", "chunkserver")
+DRIVER_PODS = ("plugin", "holder", "controller")
 
 
 def key_of(owner: str) -> str:
@@ -64,6 +66,9 @@ def values() -> None:
         ("in itself", cell, "cell.masters.storageClass=martlet"),
         ("gaol", cell, "storageClass.parameters.gaol=2"),
         ("from 1 to 7", cell, "storageClass.parameters.goal=8"),
+        ("from 1 to 7", cell, "storageClass.parameters.goal=0"),
+        ("from 10 on", cell, "storageClass.parameters.files=5"),
+        ("a duration", cell, "storageClass.parameters.keepDeleted=forever"),
         ("must not hold the cell key", cell, "keys.nodeSecret=martlet-cell-key"),
         ("gateways need a key", "masters={a}", "s3.enabled=true"),
         ("cannot issue", "masters={a}", "s3.enabled=true", "keys.s3Secret=one"),
@@ -71,6 +76,15 @@ def values() -> None:
     ]:
         expect_failure(cause, lambda: render(*settings))  # noqa: B023
     expect_failure("created with 3 masters", lambda: upgrade("cell.masters.replicas=5"))
+    expect_failure("would stop", lambda: upgrade("cell.enabled=false", "masters={a}"))
+    for text, *settings in [
+        ("kubernetes.io/os: linux", "enabled=true", "node.nodeSelector=null"),
+        ("team: a", "cell.masters.podLabels.team=a"),
+        ('topologyKey: "zone"', "cell.spreadOver=zone"),
+        ("fsGroupPolicy: None", "fsGroupPolicy=None"),
+        ("kind: ResourceQuota", "priorityQuota=true"),
+    ]:
+        expect((text, text in render(cell, *settings)), (text, True))
     plain = render("masters={a,b:7000,[::1]}", "storageClass.parameters.files=1000000")
     expect([kind in plain for kind in ("StatefulSet", "Job", "VolumeSnapshotClass")], [False] * 3)
     expect('files: "1000000"' in plain, True)
@@ -78,6 +92,49 @@ def values() -> None:
     tenant = render("masters={a}", "s3.enabled=true", "keys.s3Secret=one", "s3.tlsSecret=web")
     secrets = ("one", "web", "martlet-cell-key")
     expect([f'secretName: "{name}"' in tenant for name in secrets], [True, True, False])
+
+
+@test
+def storage_class() -> None:
+    """An upgrade and a rollback change the StorageClass, although Kubernetes forbids updates."""
+
+    def settings() -> list[object]:
+        found = api.get("storageclasses", "martlet")
+        return [found["reclaimPolicy"], found.get("parameters")]
+
+    upgrade("storageClass.reclaimPolicy=Retain", "storageClass.parameters.keepDeleted=1h")
+    expect(settings(), ["Retain", {"keepDeleted": "1h"}])
+    run("helm", "rollback", "martlet", f"--namespace={NAMESPACE}")
+    expect(settings(), ["Delete", None])
+
+
+@test
+def fewer_servers() -> None:
+    """The number of chunk servers falls only after a drain."""
+    upgrade("cell.chunkservers.replicas=4", waits=True)
+    expect_failure("still part of the cell", lambda: upgrade("cell.chunkservers.replicas=3"))
+    expect(len(pods_of("chunkserver")), 4)
+    name = "martlet-chunkserver-4"
+    operator(f"martlet chunkserver drain {name}; martlet chunkserver remove {name}")
+    upgrade("cell.chunkservers.replicas=3", waits=True)
+    api.delete("persistentvolumeclaims", f"data-{name}", NAMESPACE)
+    await_release()
+
+
+@test
+def lost_key() -> None:
+    """Nothing replaces the Secret of a cell that exists, even if the hooks are skipped."""
+    data, name = secret_data(key_of("cell")), "martlet-cell-key"
+    api.delete("secrets", name, NAMESPACE)
+    try:
+        expect_failure("would not open that cell", upgrade)
+        helm("upgrade", "--reuse-values", "--no-hooks")
+        logs = ["kubectl", "logs", "-n", NAMESPACE, "-l", "app.kubernetes.io/component=keys"]
+        wait("the Job refuses", lambda: "would not open" in run(*logs, "--ignore-errors"))
+        expect(api.find("secrets", name, NAMESPACE), None)
+    finally:
+        api.create("secrets", name, NAMESPACE, data=data)
+    await_release()
 
 
 @test
@@ -114,12 +171,12 @@ def restricted_keys() -> None:
 def upgrades() -> None:
     """Two pods write while the chart is upgraded, the plugin is deleted and all servers roll."""
     with verified_writes():
-        keys, holder = list(map(key_of, OWNERS)), identities("holder")
-        before = identities("plugin", "controller")
-        upgrade(new_revision("node"), new_revision("controller"))
+        keys, before = list(map(key_of, OWNERS)), identities(*DRIVER_PODS)
+        upgrade(new_revision("node"), new_revision("controller"), waits=True)
         await_release()
-        expect(before & identities("plugin", "controller"), set())
-        expect(identities("holder"), holder)
+        expect(before & identities(*DRIVER_PODS), set())
+        # The mounts now depend on what the new holder has.
+        kill("node")
         await_writes()
 
         for component in ("plugin", "holder", "plugin"):
@@ -230,7 +287,12 @@ def reinstallation() -> None:
     wait("the volume is unstaged", lambda: not processes.martlet_mounts())
     keys = [key_of(owner).split()[-4:] for owner in OWNERS]
     run("helm", "uninstall", "martlet", f"--namespace={NAMESPACE}")
-    wait("all pods of the release end", lambda: not api.items("pods", NAMESPACE))
+    others = "app.kubernetes.io/component!=guard"
+    wait("all pods of the release end", lambda: not api.items("pods", NAMESPACE, others))
+    for masters in 1, 5:
+        settings = f"--set=cell.enabled=true,cell.masters.replicas={masters}"
+        expect_failure("created with 3 masters", lambda: helm("install", settings))  # noqa: B023
+        run("helm", "uninstall", "martlet", f"--namespace={NAMESPACE}")
     api.delete("secrets", "martlet-node-key", NAMESPACE)
     install()
     expect([key_of(owner).split()[-4:] for owner in OWNERS], keys)

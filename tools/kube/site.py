@@ -44,8 +44,9 @@ def install() -> None:
     await_release()
 
 
-def upgrade(*settings: str) -> None:
-    helm("upgrade", "--reuse-values", *(f"--set={setting}" for setting in settings))
+def upgrade(*settings: str, waits: bool = False) -> None:
+    options = ["--reuse-values", *["--rollback-on-failure"] * waits]
+    helm("upgrade", *options, *(f"--set={setting}" for setting in settings))
 
 
 def new_revision(values: str) -> str:
@@ -55,18 +56,19 @@ def new_revision(values: str) -> str:
 
 def unsettled(namespace: str) -> list[str]:
     """The objects of the release that are not complete."""
-    found = [name_of(job) for job in api.items("jobs", namespace) if not is_ready(job, "Complete")]
+    jobs = api.items("jobs", namespace, "app.kubernetes.io/component=keys")
+    found = [name_of(job) for job in jobs if not is_ready(job, "Complete")]
     for resource in ("statefulsets", "deployments", "daemonsets"):
         for item in api.items(resource, namespace):
             status, wanted = item["status"], item["spec"].get("replicas", 1)
             counts = ["replicas", "readyReplicas", "updatedReplicas"]
             if resource == "daemonsets":
-                rolls = item["spec"]["updateStrategy"]["type"] == "RollingUpdate"
-                counts = ["numberReady"] + ["updatedNumberScheduled"] * rolls
+                wanted = max(1, status["desiredNumberScheduled"])
+                counts = ["numberReady", "updatedNumberScheduled"]
             is_seen = status.get("observedGeneration") == item["metadata"]["generation"]
             if not is_seen or any(status.get(count, 0) != wanted for count in counts):
                 found.append(name_of(item))
-    pods = api.items("pods", namespace, "app.kubernetes.io/component!=keys")
+    pods = api.items("pods", namespace, "app.kubernetes.io/component notin (keys,guard)")
     return found + [name_of(pod) for pod in pods if is_deleted(pod) or not is_ready(pod)]
 
 
@@ -132,12 +134,13 @@ def static_claim(name: str, path: str, mode: str = "ReadWriteMany", **fields: An
 
 
 def request_pod(name: str, claim: str, *command: str, **mount: Any) -> None:
-    """The claim is at /data. `security` is the pod's context; other keywords describe the mount."""
+    """The claim is at /data. Keywords other than `security` and `node` describe the mount."""
     spec = {
         "restartPolicy": "Never",
         "automountServiceAccountToken": False,
         "terminationGracePeriodSeconds": 2,
         "securityContext": mount.pop("security", {}),
+        "nodeName": mount.pop("node", None),
         "volumes": [{"name": "data", "persistentVolumeClaim": {"claimName": claim}}],
     }
     mounts = [{"name": "data", "mountPath": "/data", **mount}]
@@ -216,11 +219,11 @@ def await_writes() -> None:
 
 
 @contextmanager
-def verified_writes() -> Iterator[str]:
+def verified_writes(nodes: dict[str, str] | None = None) -> Iterator[str]:
     """Two pods write to one claim meanwhile. Afterwards, another client verifies every file."""
     handle = claim("shared", "4Gi")
     for writer in WRITERS:
-        pod(writer, "shared", "writer.sh", writer)
+        pod(writer, "shared", "writer.sh", writer, node=(nodes or {}).get(writer))
     await_writes()
     yield handle
     await_writes()

@@ -4,11 +4,11 @@ import sys
 import time
 import traceback
 
-from . import api, features, gateways, hazards, release, site
+from . import api, features, gateways, hazards, nodes, release, site
 from .base import Failure, run, succeeds
 
 # The modules register their tests in this order.
-MODULES = (features, hazards, release, gateways)
+MODULES = (features, hazards, release, gateways, nodes)
 
 
 def group(name: str) -> str:

@@ -146,13 +146,14 @@ def package() -> Iterator[Job]:
 def kubernetes() -> Iterator[Job]:
     """Each group of tests gets a new cluster."""
     tools = ("check-kubernetes", "kube", "image", "oci.py", "packaging/chart")
-    for group in ("features", "hazards", "release", "gateways"):
+    groups = {name: [name] for name in ("features", "hazards", "release", "gateways", "nodes")}
+    for name, words in (groups | {"ipv6": ["--ipv6", "shared-volume", "s3-beside-pods"]}).items():
         yield script(
-            group,
+            name,
             Load.ALONE,
             *("env", f"MARTLET_CSI_PROGRAM={PROGRAMS}/martlet-csi"),
-            *("tools/check-kubernetes", group),
-            reads=["Sources/martlet-csi", *(f"tools/{name}" for name in tools)],
+            *("tools/check-kubernetes", *words),
+            reads=["Sources/martlet-csi", *(f"tools/{tool}" for tool in tools)],
             # Package.swift declares the driver only with MARTLET_CSI.
             builds=[MARTLET, build("martlet-csi", "MARTLET_CSI=1")],
         )
