@@ -34,6 +34,9 @@ FULL = "MARTLET_ALL=1"
 LINTERS = "install_python lint 'ruff~=0.17.0' 'mypy~=2.5.0'"
 S3_CLIENTS = "install_python s3-clients 'boto3~=1.45.9' 'awscli~=1.46.3'"
 DELTA = f"{S3_CLIENTS} 'deltalake~=1.7.0'"
+# The tests of the mutants' copy look for the clients in that copy.
+MUTANT_CLIENTS = f"""{S3_CLIENTS}
+    mkdir -p .build/mutants/.build && ln -sfT ../../s3-clients .build/mutants/.build/s3-clients"""
 BROWSER = "install_packages chromium chromium-driver python3-selenium"
 
 TESTS = list(swift.find_tests())
@@ -249,5 +252,11 @@ def table(tree: Tree) -> list[Stage]:
         ),
         Stage("library", "MartletKit from another package", tuple(library())),
         Stage("seeds", "the whole range of simulator seeds", tuple(at_full_length(is_seed))),
-        Stage("mutants", "every patch of Tests/Mutants is caught", tuple(mutants()), needs=cells),
+        Stage(
+            "mutants",
+            "every patch of Tests/Mutants is caught",
+            tuple(mutants()),
+            needs=cells,
+            installs=(MUTANT_CLIENTS,),
+        ),
     ]
