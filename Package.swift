@@ -103,8 +103,8 @@ let package = Package(
             "Master", "Base", "Platform", "Consensus", "FileTree", "MasterState", "Placement",
             "Supervisor", "Blocks", "Store", "Wire", "Storage", "Node", log, deque),
         module(
-            "ChunkServer", "Base", "Replication", "Store", "Wire", "Storage", "Transport", "Node",
-            log, deque),
+            "ChunkServer", "Base", "Platform", "Replication", "Store", "Wire", "Storage",
+            "Transport", "Node", log, deque),
 
         // The client's layers, from the bottom up, and what runs on them.
         module(

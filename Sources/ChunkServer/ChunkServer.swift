@@ -4,9 +4,9 @@
 package import Base
 package import Logging
 package import Node
+import Platform
 import Storage
 package import Store
-import Synchronization
 import Transport
 import Wire
 
@@ -50,8 +50,8 @@ package final class ChunkServer: Sendable {
         package fileprivate(set) var recoveredEpochs: [SetID: Epoch] = [:]
     }
     private final class SharedStanding: Sendable {
-        let value = Mutex(Standing())
-        let witness = Mutex(LogWitness())
+        let value = Locked(Standing())
+        let witness = Locked(LogWitness())
     }
 
     package let id: ServerID

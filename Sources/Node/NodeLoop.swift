@@ -19,7 +19,6 @@ import NIOPosix
 import Platform
 import Storage
 import Store
-import Synchronization
 package import Transport
 package import Wire
 
@@ -39,7 +38,7 @@ private final class Mailbox: Sendable {
         var events: [NodeEvent] = []
         var wake: (@Sendable () -> Void)?
     }
-    private let state = Mutex(State())
+    private let state = Locked(State())
 
     func add(_ event: NodeEvent) {
         let wake = state.withLock { state in

@@ -1,7 +1,6 @@
 // Page-aligned memory for O_DIRECT and FUSE. Buffers are reused, because allocating them is slow.
 
 import Base
-import Synchronization
 
 /// Uninitialized page-aligned memory, used by one thread at a time.
 package final class AlignedBuffer: @unchecked Sendable {
@@ -21,7 +20,7 @@ package final class BufferPool: Sendable {
     /// The number of free buffers that are kept: enough for all threads of a disk.
     private static let kept = 8
     private let size: Int
-    private let free = Mutex<[AlignedBuffer]>([])
+    private let free = Locked<[AlignedBuffer]>([])
 
     package init(size: Int) { self.size = size }
 

@@ -2,7 +2,6 @@
 
 package import Base
 import Glibc
-import Synchronization
 
 package final class LineWriter<Line: Sendable>: Sendable {
     private struct State {
@@ -58,7 +57,7 @@ package final class LineWriter<Line: Sendable>: Sendable {
 
 /// The writer of this process's log, once logging has started.
 package enum ProcessLog {
-    private static let current = Mutex<LineWriter<String>?>(nil)
+    private static let current = Locked<LineWriter<String>?>(nil)
 
     package static var writer: LineWriter<String>? {
         get { current.withLock { $0 } }

@@ -1,4 +1,4 @@
-// A mutex with a condition variable, which the Synchronization module lacks.
+// A mutex with a condition variable.
 //
 // Invariants:
 //  1. No thread holds a lock while it waits for the network or for another thread.
@@ -10,7 +10,7 @@ import Glibc
 
 /// The lock order. A thread may acquire a monitor only if its rank comes after the rank of every
 /// monitor that the thread holds. The order is checked under a `ThreadHost`, so in the simulator.
-/// A `Mutex` of the client is always innermost.
+/// A `Locked` value of the client is always innermost.
 package enum LockRank: UInt8, Sendable {
     /// The client's `WalkPredictor`.
     case walks
@@ -133,13 +133,12 @@ package struct Latch: Sendable {
 /// The system calls of a `Monitor`. They are separate so that its generic methods can be
 /// specialized in other modules.
 @usableFromInline final class Condition {
-    private let mutex = UnsafeMutablePointer<pthread_mutex_t>.allocate(capacity: 1)
+    private let mutex = ThreadMutex()
     private let variable = UnsafeMutablePointer<pthread_cond_t>.allocate(capacity: 1)
     private let rank: LockRank
 
     init(rank: LockRank) {
         self.rank = rank
-        pthread_mutex_init(mutex, nil)
         var attributes = pthread_condattr_t()
         pthread_condattr_init(&attributes)
         pthread_condattr_setclock(&attributes, CLOCK_MONOTONIC)
@@ -148,17 +147,15 @@ package struct Latch: Sendable {
     }
     deinit {
         pthread_cond_destroy(variable)
-        pthread_mutex_destroy(mutex)
         variable.deallocate()
-        mutex.deallocate()
     }
 
     @usableFromInline func lock() {
         Host.context?.willLock(rank)
-        pthread_mutex_lock(mutex)
+        mutex.lock()
     }
     @usableFromInline func unlock() {
-        pthread_mutex_unlock(mutex)
+        mutex.unlock()
         Host.context?.didUnlock(rank)
     }
     @usableFromInline func signal() {
@@ -172,7 +169,7 @@ package struct Latch: Sendable {
 
     @usableFromInline func wait() {
         guard Host.current == nil else { return wait(nanoseconds: .max) }
-        pthread_cond_wait(variable, mutex)
+        pthread_cond_wait(variable, mutex.address)
     }
     /// Sleeps until a wake-up, for at most `nanoseconds`. Polling threads wake at the same
     /// multiples of `Interval.poll`, so that an idle CPU wakes once for all of them. Other threads
@@ -187,6 +184,6 @@ package struct Latch: Sendable {
         }
         let end = readClock(CLOCK_MONOTONIC) + length
         var time = timespec(tv_sec: Int(end / 1_000_000_000), tv_nsec: Int(end % 1_000_000_000))
-        pthread_cond_timedwait(variable, mutex, &time)
+        pthread_cond_timedwait(variable, mutex.address, &time)
     }
 }

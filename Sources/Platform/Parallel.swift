@@ -5,8 +5,8 @@ import Synchronization
 /// The state that the threads of `inParallel` share.
 private final class Progression<Value: Sendable>: Sendable {
     let next = Atomic<Int>(0)
-    let results: Mutex<[Value?]>
-    init(count: Int) { results = Mutex(Array(repeating: nil, count: count)) }
+    let results: Locked<[Value?]>
+    init(count: Int) { results = Locked(Array(repeating: nil, count: count)) }
 }
 
 /// Runs `body` for each item on several threads. Results are in the order of the items. If the

@@ -11,7 +11,6 @@ import Base
 import Glibc
 import Platform
 import Store
-import Synchronization
 
 /// Safe to use from any thread.
 final class FileCache: Sendable {
@@ -53,13 +52,13 @@ final class FileCache: Sendable {
             return evicted + exchange(&orphans, with: [])
         }
     }
-    private static let all = Mutex<[FileCache]>([])
+    private static let all = Locked<[FileCache]>([])
 
     private let folder: DiskDirectory
     private let limit: Int
-    private let state = Mutex(State())
+    private let state = Locked(State())
     /// Serializes `open(2)` with `forget`, so that an unlinked file never enters the cache.
-    private let opening = Mutex(())
+    private let opening = Locked(())
 
     /// Keeps at most `limit` idle files open. The cache counts against the process until `close`.
     init(_ folder: DiskDirectory, limit: Int) {

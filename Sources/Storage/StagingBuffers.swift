@@ -6,7 +6,7 @@
 
 import Base
 import Glibc
-import Synchronization
+import Platform
 
 /// Page-aligned buffers of `Limits.diskWrite` bytes. Their number follows the threads in use.
 final class StagingBuffers: Sendable {
@@ -16,7 +16,7 @@ final class StagingBuffers: Sendable {
         var regions: [UnsafeMutableRawPointer] = []
         var free: [UnsafeMutableRawPointer] = []
     }
-    private let state = Mutex(State())
+    private let state = Locked(State())
 
     deinit { state.withLock { for region in $0.regions { region.deallocate() } } }
 

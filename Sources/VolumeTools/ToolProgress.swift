@@ -3,7 +3,6 @@
 import Base
 package import MartletKit
 import Platform
-import Synchronization
 
 package final class ToolProgress: Sendable {
     package struct State: Sendable {
@@ -14,7 +13,7 @@ package final class ToolProgress: Sendable {
         package fileprivate(set) var bytes: UInt64 = 0
         package fileprivate(set) var isInterrupted = false
     }
-    private let current = Mutex(State())
+    private let current = Locked(State())
 
     package init() {}
 
@@ -55,7 +54,7 @@ func describing<Value>(_ what: @autoclosure () -> String, _ body: () throws -> V
 }
 
 private final class FirstFailure: Sendable {
-    let error = Mutex<(any Error)?>(nil)
+    let error = Locked<(any Error)?>(nil)
 }
 
 /// Maps items on several threads, so that the masters commit many requests together. After an

@@ -7,7 +7,6 @@ import Glibc
 import MartletAdmin
 import MartletKit
 import Platform
-import Synchronization
 
 struct ControllerCommand: ParsableCommand {
     static let configuration = CommandConfiguration(
@@ -101,7 +100,7 @@ struct NodeCommand: ParsableCommand {
 /// The sockets that a node's plugin serves while it is the active one.
 private final class PluginSockets: Sendable {
     private let wanted: [(routes: Routes, path: String)]
-    private let servers = Mutex<[Server]>([])
+    private let servers = Locked<[Server]>([])
 
     init(_ wanted: [(Routes, String)]) { self.wanted = wanted }
 

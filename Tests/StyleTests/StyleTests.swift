@@ -86,6 +86,11 @@ func noFoundation() {
         }.map(\.path))
 }
 
+@Test("Sources use Locked, because threads queue behind a contended Synchronization.Mutex")
+func noPriorityInheritance() {
+    expectNone(places(Repository.sources) { $0.mentions("Mutex") && $0.contains(/\bMutex[<(]/) })
+}
+
 @Test("Pure modules and server cores have no classes, tasks, locks or clocks (T1)")
 func pureCode() {
     let banned =

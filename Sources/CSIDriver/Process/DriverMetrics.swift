@@ -1,7 +1,7 @@
 // The driver's metrics, in the text format of Prometheus.
 
 package import Base
-import Synchronization
+import Platform
 import Transport
 import Wire
 
@@ -45,7 +45,7 @@ package final class DriverMetrics: Sendable {
     }
     private static let bounds = [0.01, 0.03, 0.1, 0.3, 1, 3, 10, 30, 100]
 
-    private let calls = Mutex<[String: Calls]>([:])
+    private let calls = Locked<[String: Calls]>([:])
 
     package init() {}
 

@@ -5,7 +5,7 @@
 package import Base
 import ClientSessions
 import FileTree
-import Synchronization
+import Platform
 
 package final class InodeReferences: Sendable {
     /// The kernel's copy of a file's attributes (K24).
@@ -78,7 +78,7 @@ package final class InodeReferences: Sendable {
             references.update(inode) { $0.name = name }
         }
     }
-    private let state = Mutex(State())
+    private let state = Locked(State())
     private let recovery: RecoveryLog?
 
     init(recovery: RecoveryLog?) { self.recovery = recovery }

@@ -14,7 +14,7 @@ package import Blocks
 import ClientMetadata
 import ClientPure
 package import ClientSessions
-import Synchronization
+import Platform
 import Wire
 
 package enum LayerBlock {
@@ -67,7 +67,7 @@ package final class Layers: Sendable {
     }
     private let metadata: MetadataClient
     private let requests: LayerRequests
-    private let maps = Mutex(RecentTable<ChunkID, CachedMap?>(generation: 2_048))
+    private let maps = Locked(RecentTable<ChunkID, CachedMap?>(generation: 2_048))
 
     init(metadata: MetadataClient, source: BlockSource, routes: SetRoutes, pool: ConnectionPool) {
         self.metadata = metadata

@@ -6,7 +6,6 @@ import ClientMetadata
 package import ClientSessions
 import Logging
 import Platform
-import Synchronization
 import Wire
 
 package final class LossLog: Sendable {
@@ -32,12 +31,12 @@ package final class LossLog: Sendable {
 
     private let names: NameHints
     private let recovery: RecoveryLog?
-    private let state: Mutex<State>
+    private let state: Locked<State>
 
     init(names: NameHints, recovery: RecoveryLog? = nil) {
         (self.names, self.recovery) = (names, recovery)
         let isFirst = recovery?.hasPredecessor != true
-        state = Mutex(State(pending: PendingErrors(recovery), knowsRemovalPause: isFirst))
+        state = Locked(State(pending: PendingErrors(recovery), knowsRemovalPause: isFirst))
     }
 
     // MARK: Losses

@@ -5,7 +5,6 @@ package import ClientMetadata
 import ClientPure
 package import ClientSessions
 import Platform
-import Synchronization
 
 /// A handle of an open file.
 package final class OpenFile: Sendable {
@@ -13,13 +12,13 @@ package final class OpenFile: Sendable {
     package let node: OpenInode
     package let options: OpenOptions
     /// The number of the file's errors that flush or sync, and that write, have returned (K6).
-    private let reported: Mutex<(flush: UInt64, write: UInt64)>
-    private let readAhead = Mutex(ReadAhead())
+    private let reported: Locked<(flush: UInt64, write: UInt64)>
+    private let readAhead = Locked(ReadAhead())
     /// Identifies the handle, also to the successors of this process. It is never reused.
     package let number: UInt64
-    private let recorded = Mutex<(record: HandleRecord, entry: RecoveryLog.Entry)?>(nil)
+    private let recorded = Locked<(record: HandleRecord, entry: RecoveryLog.Entry)?>(nil)
     /// The last close that its overwrites follow, and the file's directory at that time (K19).
-    private let ordered = Mutex<(close: UInt64, directory: InodeID)?>(nil)
+    private let ordered = Locked<(close: UInt64, directory: InodeID)?>(nil)
     /// A delegation counts this open, not the leader.
     package let isLocal: Bool
     /// The size, the truncation number and the mtime of the file when it was opened.
@@ -37,7 +36,7 @@ package final class OpenFile: Sendable {
         }
         version = FileEnd(
             inode: file.inode, end: file.size, truncation: truncation, modified: file.modified)
-        reported = Mutex((heard, heard))
+        reported = Locked((heard, heard))
     }
     /// Replaces a handle that was just opened with one of an earlier process.
     package convenience init(inheriting record: HandleRecord, _ new: OpenFile) {

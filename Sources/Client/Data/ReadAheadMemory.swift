@@ -4,7 +4,6 @@
 import Base
 import ClientPure
 import Platform
-import Synchronization
 
 /// Applies the `ReadAheadBudget` to the open files and to the block cache.
 package final class ReadAheadMemory: Sendable {
@@ -16,13 +15,13 @@ package final class ReadAheadMemory: Sendable {
     /// The stream that stands for all prefetched files. Handles have numbers from 1.
     private static let files: UInt64 = 0
 
-    private let state: Mutex<State>
+    private let state: Locked<State>
     private let cache: Monitor<BlockCache>
 
     /// A quarter of the cache always remains for random reads and small files.
     init(cache: Monitor<BlockCache>, cacheBytes: Int) {
         self.cache = cache
-        state = Mutex(State(budget: ReadAheadBudget(bound: UInt64(max(cacheBytes, 0)) / 4 * 3)))
+        state = Locked(State(budget: ReadAheadBudget(bound: UInt64(max(cacheBytes, 0)) / 4 * 3)))
     }
 
     /// Precedes each read. Returns the bytes by which the handle may extend its window, or nil if

@@ -3,15 +3,14 @@
 import Base
 import ClientSessions
 import Platform
-import Synchronization
 
 final class SpaceWait: Sendable {
     /// The first and the last refusal since a set last had space.
     private typealias Shortage = (start: Instant, last: Instant)
     private static let answerTerm = Interval.milliseconds(500)
 
-    private let answer = Mutex((patience: Interval.zero, expiry: Instant.zero))
-    private let shortages = Mutex(RecentTable<SetID, Shortage?>(generation: 256))
+    private let answer = Locked((patience: Interval.zero, expiry: Instant.zero))
+    private let shortages = Locked(RecentTable<SetID, Shortage?>(generation: 256))
 
     /// Whether to repeat a write. The writes of a shortage share one wait, so that they fail
     /// together if no space comes. This call may wait for the leader.

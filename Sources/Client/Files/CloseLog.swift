@@ -3,14 +3,14 @@
 
 import Base
 import ClientSessions
-import Synchronization
+import Platform
 
 final class CloseLog: Sendable {
     private struct State {
         var last: UInt64 = 0
         var byDirectory = RecentTable<InodeID, UInt64>(generation: Limits.rights)
     }
-    private let state = Mutex(State())
+    private let state = Locked(State())
 
     func record(in directory: InodeID) {
         state.withLock { state in

@@ -9,12 +9,11 @@ import ClientPure
 package import ClientSessions
 import Logging
 import Platform
-import Synchronization
 
 /// Caches the stored sizes of sparse files until their change time changes.
 final class StoredSizes: Sendable {
     private static let most = 4_096
-    private let known = Mutex<[InodeID: (changed: Timestamp, bytes: UInt64)]>([:])
+    private let known = Locked<[InodeID: (changed: Timestamp, bytes: UInt64)]>([:])
 
     func find(_ file: Attributes) -> UInt64? {
         known.withLock { known in

@@ -4,13 +4,13 @@
 // `fuse_lookup` finds the inode under a new name, so that reply needs an invalidation.
 
 package import Base
-import Synchronization
+import Platform
 
 package final class CachedAccessLists: Sendable {
     /// The kernel has inodes from an earlier process, with any ACLs.
     private let isInherited: Bool
     /// The ctime of each node's last entry. Nodes without an ACL are absent.
-    private let changes = Mutex<[UInt64: Timestamp]>([:])
+    private let changes = Locked<[UInt64: Timestamp]>([:])
 
     package init(isInherited: Bool) { self.isInherited = isInherited }
 

@@ -11,7 +11,6 @@ import Client
 import ClientData
 package import ClientSessions
 import Platform
-import Synchronization
 
 package final class ContendedNames: Sendable {
     /// Bounds marks, and files that the kernel keeps cached. A mount that is suspended for this
@@ -25,7 +24,7 @@ package final class ContendedNames: Sendable {
     }
     private let cache: KernelCache
     private var fileSystem: FileSystem { cache.client }
-    private let state = Mutex(State())
+    private let state = Locked(State())
 
     package init(_ cache: KernelCache) { self.cache = cache }
 

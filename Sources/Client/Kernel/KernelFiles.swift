@@ -12,7 +12,6 @@ import ClientMetadata
 import ClientPure
 package import ClientSessions
 import Platform
-import Synchronization
 
 /// An open file, as the kernel knows it. Its number stays valid in a successor.
 package final class KernelHandle: Sendable {
@@ -46,7 +45,7 @@ package final class KernelFiles: Sendable {
     private let client: FileSystem
     private let kernel: any KernelNotifier
     private let prefills: Prefills
-    private let handles = Mutex<[UInt64: KernelHandle]>([:])
+    private let handles = Locked<[UInt64: KernelHandle]>([:])
 
     package init(_ client: FileSystem, _ kernel: any KernelNotifier) {
         (self.client, self.kernel) = (client, kernel)

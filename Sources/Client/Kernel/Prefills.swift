@@ -13,7 +13,6 @@ import ClientData
 import ClientPure
 import ClientSessions
 import Platform
-import Synchronization
 
 /// The version of a file's content. There is none while this client may be changing it.
 private struct ContentVersion: Equatable {
@@ -39,7 +38,7 @@ final class Prefills: Sendable {
     private let data: DataPath
     private let kernel: any KernelNotifier
     /// The number of threads that are prefilling.
-    private let prefills = Mutex(0)
+    private let prefills = Locked(0)
 
     init(_ data: DataPath, _ kernel: any KernelNotifier) {
         (self.data, self.kernel) = (data, kernel)

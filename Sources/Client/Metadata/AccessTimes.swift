@@ -6,7 +6,7 @@
 package import Base
 package import ClientSessions
 import FileTree
-import Synchronization
+import Platform
 
 /// The accesses that this client has recorded.
 package final class AccessTimes: Sendable {
@@ -23,7 +23,7 @@ package final class AccessTimes: Sendable {
         var isFull = false
     }
     private let rule: AccessRule
-    private let state = Mutex(State())
+    private let state = Locked(State())
 
     package init(_ rule: AccessRule) { self.rule = rule }
 

@@ -3,11 +3,10 @@
 
 import Base
 import Platform
-import Synchronization
 
 final class ChangedDirectories: Sendable {
     private static let capacity = 256
-    private let known = Mutex<[InodeID: (attributes: Attributes, at: Instant)]>([:])
+    private let known = Locked<[InodeID: (attributes: Attributes, at: Instant)]>([:])
 
     /// Applies the reply to a change. `parent` is nil if the reply has none, or did not come.
     func record(_ change: Change, parent: Attributes?) {

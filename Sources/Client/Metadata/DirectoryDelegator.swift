@@ -8,7 +8,6 @@ import ClientPure
 import ClientSessions
 import Logging
 import Platform
-import Synchronization
 import Wire
 
 struct DirectoryDelegator: Sendable {

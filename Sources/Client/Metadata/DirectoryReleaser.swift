@@ -7,7 +7,6 @@ import ClientPure
 import ClientSessions
 import Logging
 import Platform
-import Synchronization
 import Wire
 
 struct DirectoryReleaser: Sendable {

@@ -13,7 +13,7 @@
 package import Base
 import ClientPure
 package import ClientSessions
-import Synchronization
+import Platform
 
 /// An exclusive right over one inode.
 package enum Right {
@@ -43,7 +43,7 @@ package final class Grants: Sendable {
     let locks: HeldLocks
     let leases: LeaseCache
     let writeLeases: WriteLeases
-    let policy = Mutex(GrantPolicy())
+    let policy = Locked(GrantPolicy())
 
     init(masters: MasterSession, names: NameHints, hasJournal: Bool) {
         writeLeases = WriteLeases(masters: masters)

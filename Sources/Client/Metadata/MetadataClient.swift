@@ -7,7 +7,6 @@ package import Base
 import ClientPure
 package import ClientSessions
 import Platform
-import Synchronization
 package import Wire
 
 /// The journal entries that a call waits for.

@@ -2,7 +2,7 @@
 
 package import Base
 import ClientSessions
-import Synchronization
+import Platform
 
 package final class NameHints: Sendable {
     private struct State {
@@ -14,7 +14,7 @@ package final class NameHints: Sendable {
     /// Stale hints can form a cycle.
     private static let depth = 256
 
-    private let state = Mutex(State())
+    private let state = Locked(State())
     private let recovery: RecoveryLog?
 
     init(recovery: RecoveryLog? = nil) { self.recovery = recovery }

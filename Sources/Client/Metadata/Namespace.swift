@@ -9,7 +9,6 @@ import ClientPure
 package import ClientSessions
 import FileTree
 import Platform
-import Synchronization
 
 /// The attributes of an inode, and their source.
 package struct Found {

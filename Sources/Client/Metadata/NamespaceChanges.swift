@@ -8,7 +8,6 @@ package import Base
 package import ClientPure
 package import ClientSessions
 import Platform
-import Synchronization
 import Wire
 
 /// The metadata from which an open file starts.

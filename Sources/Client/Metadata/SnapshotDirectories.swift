@@ -4,14 +4,13 @@
 import Base
 import ClientSessions
 import Platform
-import Synchronization
 
 final class SnapshotDirectories: Sendable {
     /// A change of the name takes this long to reach a client.
     private static let lifetime = Interval.seconds(1)
 
     private let masters: MasterSession
-    private let names = Mutex<[VolumeID: (name: [UInt8], expiry: Instant)]>([:])
+    private let names = Locked<[VolumeID: (name: [UInt8], expiry: Instant)]>([:])
 
     init(masters: MasterSession) { self.masters = masters }
 

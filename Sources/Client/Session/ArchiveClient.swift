@@ -2,7 +2,6 @@
 
 package import Base
 import Platform
-import Synchronization
 import Transport
 package import Wire
 
@@ -12,7 +11,7 @@ package final class ArchiveClient: Sendable {
 
     private let dialer: Dialer
     private let timeout: Interval
-    private let connections = Mutex<[PeerAddress: PeerConnection]>([:])
+    private let connections = Locked<[PeerAddress: PeerConnection]>([:])
     private let closed = Latch()
 
     package init(of target: CellTarget, timeout: Interval) throws(ClientError) {

@@ -10,7 +10,6 @@ package import Base
 import ClientPure
 import Logging
 import Platform
-import Synchronization
 package import Transport
 package import Wire
 
@@ -71,7 +70,7 @@ package final class MasterSession: Sendable {
     package let recovery: RecoveryLog?
     /// Whether the client uses a client key instead of the cell key.
     package let isRestricted: Bool
-    private let key = Mutex<ClientKey?>(nil)
+    private let key = Locked<ClientKey?>(nil)
     /// The rights of a restricted client's key, known after `reach`.
     package var ownKey: ClientKey? { isRestricted ? key.withLock { $0 } : nil }
 

@@ -1,14 +1,14 @@
 // Reads the metrics of servers repeatedly, over persistent connections.
 
 package import Base
-import Synchronization
+import Platform
 import Transport
 package import Wire
 
 /// Safe on any thread. The owner must call `close`.
 package final class MeasureReader: Sendable {
     private let dialer: Dialer
-    private let connections = Mutex<[PeerAddress: PeerConnection]>([:])
+    private let connections = Locked<[PeerAddress: PeerConnection]>([:])
 
     package init(of target: CellTarget) throws(ClientError) {
         dialer = try Dialer.start(clientOf: target.cell, target.keys)

@@ -3,14 +3,13 @@
 
 package import Base
 import Platform
-import Synchronization
 package import Wire
 
 /// The permits of one session. Safe from any thread.
 package final class Permits: Sendable {
     /// The cache is emptied at this size. Missing permits are requested again.
     private static let most = 65_536
-    private let known = Mutex<[ChunkID: (permit: Permit, came: Instant)]>([:])
+    private let known = Locked<[ChunkID: (permit: Permit, came: Instant)]>([:])
 
     package func learn(_ permits: [Permit]) {
         let now = BootClock.now()

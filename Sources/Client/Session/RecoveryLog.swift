@@ -10,6 +10,7 @@
 //  3. A record precedes the reply that lets a program rely on its fact.
 
 package import Base
+import Platform
 import Synchronization
 
 package final class RecoveryLog: @unchecked Sendable {
@@ -39,9 +40,9 @@ package final class RecoveryLog: @unchecked Sendable {
 
     /// Shared with other processes, but written only by this one, under the lock.
     private let memory: UnsafeMutableRawBufferPointer
-    private let state = Mutex(State())
+    private let state = Locked(State())
     /// The records of the predecessors, until `takeInheritance`.
-    private let inheritance: Mutex<[(entry: Entry, record: RecoveryRecord)]>
+    private let inheritance: Locked<[(entry: Entry, record: RecoveryRecord)]>
     /// 0 in the process that has created the mount.
     package let generation: UInt64
     package var hasPredecessor: Bool { generation > 0 }
@@ -50,7 +51,7 @@ package final class RecoveryLog: @unchecked Sendable {
     package init(_ memory: UnsafeMutableRawBufferPointer) throws(DecodeError) {
         self.memory = memory
         let (records, free) = try Self.read(memory)
-        inheritance = Mutex(records)
+        inheritance = Locked(records)
         state.withLock { $0.free = free }
         generation = Self.word(.processes, in: memory).pointee.add(1, ordering: .relaxed).oldValue
     }

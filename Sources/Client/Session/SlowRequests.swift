@@ -3,7 +3,6 @@
 
 package import Base
 import Platform
-import Synchronization
 import Wire
 
 package enum SlowRequests {
@@ -15,7 +14,7 @@ package enum SlowRequests {
     /// Faster requests are not recorded.
     private static let least = Interval.milliseconds(100)
     private static let bound = 64
-    private static let entries = Mutex<[Entry]>([])
+    private static let entries = Locked<[Entry]>([])
 
     /// Called when a request has completed or failed.
     static func note(_ frame: Frame, to whom: PeerAddress, since: Instant) {

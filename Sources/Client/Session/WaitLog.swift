@@ -3,7 +3,6 @@
 package import Base
 package import Logging
 import Platform
-import Synchronization
 
 package let clientLog = Logger(label: "martlet.client")
 
@@ -12,7 +11,7 @@ package final class WaitLog: Sendable {
     /// The interval between two lines about the same server.
     private static let repetition = Interval.seconds(15)
 
-    private let logged = Mutex(RecentTable<String, Instant>(generation: 1_024))
+    private let logged = Locked(RecentTable<String, Instant>(generation: 1_024))
 
     /// Called after each failed attempt of a request that began at `since`.
     package func note(

@@ -4,7 +4,6 @@ package import Base
 package import Client
 import ClientSessions
 import Platform
-import Synchronization
 
 package final class Connection: Sendable {
     package let fileSystem: FileSystem
@@ -64,17 +63,21 @@ package final class Connection: Sendable {
 /// Reloads a key file until it is stopped, so that a connection survives a key rotation.
 private final class KeyWatcher: Sendable {
     private let stopped = Latch()
-    private let thread: Mutex<ThreadGroup?>
+    private let thread: Locked<NamedThread?>
 
     init(_ path: String, _ target: CellTarget) throws(MartletError) {
         let loop = KeyFile.reloadLoop(path, target.keys, of: target.cell) { [stopped] in
             !stopped.wait(atMost: .seconds(1))
         }
-        thread = Mutex(try ThreadGroup(upTo: 1, loop))
+        do throws(ThreadError) {
+            thread = Locked(try NamedThread(starting: "key-reload", loop))
+        } catch {
+            throw MartletError(.failed, error.description)
+        }
     }
 
     func stop() {
         stopped.signal()
-        thread.withLock { $0.take()?.join() }
+        thread.withLock { $0.take() }?.join()
     }
 }

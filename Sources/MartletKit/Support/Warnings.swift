@@ -1,10 +1,10 @@
 // Problems that do not fail an operation.
 
 import Logging
-import Synchronization
+import Platform
 
 package enum Warnings {
-    private static let handler = Mutex<(@Sendable (String) -> Void)?>(nil)
+    private static let handler = Locked<(@Sendable (String) -> Void)?>(nil)
 
     /// Sends warnings to `body` instead of the log.
     package static func redirect(to body: @escaping @Sendable (String) -> Void) {

@@ -14,7 +14,6 @@ import ClientData
 import ClientSessions
 import Glibc
 import Platform
-import Synchronization
 
 /// The copy of each uploaded file, for its additional hard links.
 final class Uploaded: Sendable {
@@ -22,7 +21,7 @@ final class Uploaded: Sendable {
         var inode: InodeID
         let place: RemotePlace
     }
-    private let copies = Mutex<[FileKey: Copy]>([:])
+    private let copies = Locked<[FileKey: Copy]>([:])
     func set(_ key: FileKey, _ copy: Copy) { copies.withLock { $0[key] = copy } }
     func copy(of key: FileKey) -> Copy? { copies.withLock { $0[key] } }
 }

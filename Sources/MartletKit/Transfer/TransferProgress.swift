@@ -5,7 +5,7 @@
 //  2. After `stop` no new work begins. Running work fails with `interrupted` and cleans up.
 
 import ClientSessions
-import Synchronization
+import Platform
 
 package final class TransferProgress: Sendable {
     package struct State: Sendable {
@@ -23,7 +23,7 @@ package final class TransferProgress: Sendable {
 
     /// Cancels every running request.
     let cancellation = Cancellation()
-    private let current = Mutex(State())
+    private let current = Locked(State())
     private let onFailure: @Sendable (MartletError) -> Void
 
     /// `onFailure` is called at once for each object that fails, on any thread.

@@ -4,7 +4,6 @@ import Base
 import ClientSessions
 import Logging
 import Platform
-import Synchronization
 import Wire
 
 final class CallMeter: Sendable {
@@ -21,7 +20,7 @@ final class CallMeter: Sendable {
     /// Calls that take this long are logged, except for blocking lock requests.
     private static let slow = Interval.seconds(1)
     private static let operationCount = 64
-    private let times = Mutex([Distribution](repeating: Distribution(), count: operationCount))
+    private let times = Locked([Distribution](repeating: Distribution(), count: operationCount))
     private let log: Logger
 
     init(_ log: Logger) { self.log = log }

@@ -14,7 +14,6 @@ import Base
 import CFuse
 import Glibc
 import Platform
-import Synchronization
 
 /// The thread pool of one session.
 final class ReaderPool: Sendable {
@@ -67,7 +66,7 @@ final class ReaderPool: Sendable {
     }
     private let connection: FuseConnection
     private let memory: MountMemory
-    private let state = Mutex(State())
+    private let state = Locked(State())
     private let meter: CallMeter
     private let didEnd: @Sendable () -> Void
 

@@ -10,7 +10,6 @@ import ClientKernel
 import ClientSessions
 import Glibc
 import Platform
-import Synchronization
 
 /// The directories that were recently returned to the kernel.
 final class KnownDirectories: Sendable {
@@ -24,7 +23,7 @@ final class KnownDirectories: Sendable {
     /// The kernel uses a cached name without a lookup for one tick, which is at most 10 ms.
     private static let trust = Interval.milliseconds(30)
 
-    private let known = Mutex(RecentTable<InodeID, Known>(generation: 16_384))
+    private let known = Locked(RecentTable<InodeID, Known>(generation: 16_384))
 
     func note(_ attributes: Attributes, _ parent: InodeID, _ name: [UInt8]) {
         guard attributes.kind == .directory else { return }
@@ -72,7 +71,7 @@ final class LostRaces: Sendable {
     }
     /// The kernel retries well within this time.
     private static let memory = Interval.seconds(2)
-    private let lost = Mutex<[Race: Instant]>([:])
+    private let lost = Locked<[Race: Instant]>([:])
 
     /// Records a lost race. Returns false if the caller has just lost the same one.
     func isFirst(_ request: FuseRequest, _ parent: InodeID, _ name: [UInt8]) -> Bool {

@@ -9,7 +9,6 @@ import CFuse
 import ClientKernel
 import Glibc
 import Platform
-import Synchronization
 
 final class KernelPages: KernelNotifier {
     private struct State {
@@ -21,7 +20,7 @@ final class KernelPages: KernelNotifier {
     }
     private let state = Monitor(State())
     /// The threads that are in `dropPages`.
-    private let dropping = Mutex<[InodeID: pid_t]>([:])
+    private let dropping = Locked<[InodeID: pid_t]>([:])
 
     func begin(_ connection: FuseConnection, _ sizes: SizeRefresh) {
         state.withLock { ($0.connection, $0.sizes) = (connection, sizes) }

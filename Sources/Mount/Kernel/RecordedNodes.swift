@@ -3,7 +3,7 @@
 
 import Base
 import ClientSessions
-import Synchronization
+import Platform
 
 final class RecordedNodes: Sendable {
     private struct State {
@@ -11,7 +11,7 @@ final class RecordedNodes: Sendable {
         var aliases: [UInt64: (parent: UInt64, entry: RecoveryLog.Entry)] = [:]
     }
     private let log: RecoveryLog?
-    private let state = Mutex(State())
+    private let state = Locked(State())
 
     init(_ log: RecoveryLog?) { self.log = log }
 

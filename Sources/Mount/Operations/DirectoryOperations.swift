@@ -16,7 +16,6 @@ import Client
 import ClientSessions
 import Glibc
 import Platform
-import Synchronization
 
 /// An open directory, with its prefetched entries.
 final class DirectoryHandle: Sendable {
@@ -26,7 +25,7 @@ final class DirectoryHandle: Sendable {
         var entries: ArraySlice<DirectoryEntry> = []
         var atEnd = false
     }
-    let ahead = Mutex(Ahead())
+    let ahead = Locked(Ahead())
     /// Whether the previous read has returned the last entry, and ended at `offset`.
     func isFinished(at offset: UInt64) -> Bool {
         offset > 2 && ahead.withLock { $0.atEnd && $0.entries.isEmpty && $0.offset == offset }
@@ -39,7 +38,7 @@ final class DirectoryHandle: Sendable {
         /// The limit of invariant 3. Nil until the directory's entry count has been fetched.
         var most: Int?
     }
-    private let run = Mutex(Run())
+    private let run = Locked(Run())
 
     /// Whether entries after `offset` may predate this listing. `count` fetches the entry count.
     func hasMore(
@@ -107,7 +106,7 @@ private struct NameBuffer {
 /// The open directories, by the number of the request that opened them. A directory handle holds
 /// only a cache, so it is created when it is first used, in whichever process that is.
 final class DirectoryHandles: Sendable {
-    private let handles = Mutex<[UInt64: DirectoryHandle]>([:])
+    private let handles = Locked<[UInt64: DirectoryHandle]>([:])
 
     subscript(number: UInt64) -> DirectoryHandle {
         handles.withLock { handles in

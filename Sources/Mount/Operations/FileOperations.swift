@@ -13,7 +13,6 @@ import ClientKernel
 import ClientSessions
 import Glibc
 import Platform
-import Synchronization
 
 extension FuseRequest {
     /// Whether the mode of a file lets the caller open it.

@@ -18,7 +18,6 @@ import ClientKernel
 import ClientSessions
 import Glibc
 import Platform
-import Synchronization
 import Wire
 
 final class FuseOperations: Sendable {

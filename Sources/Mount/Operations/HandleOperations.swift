@@ -7,7 +7,7 @@
 import Base
 import CFuse
 import Client
-import Synchronization
+import Platform
 
 /// "." and "..", which the kernel looks up only for file handles.
 enum RelativeName {

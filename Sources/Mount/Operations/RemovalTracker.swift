@@ -9,7 +9,6 @@ import Client
 import ClientSessions
 import Glibc
 import Platform
-import Synchronization
 
 final class RemovalTracker: Sendable {
     private struct Process: Hashable {
@@ -35,7 +34,7 @@ final class RemovalTracker: Sendable {
     private static let threadTerm = Interval.seconds(1)
 
     private let fileSystem: FileSystem
-    private let state = Mutex(State())
+    private let state = Locked(State())
 
     init(_ fileSystem: FileSystem) { self.fileSystem = fileSystem }
 

@@ -6,7 +6,6 @@ import Client
 import ClientKernel
 import Logging
 import Platform
-import Synchronization
 
 extension FuseOperations {
     /// Takes over, and fails the inherited requests that must not run twice. Returns the slots of

@@ -8,7 +8,6 @@ import Base
 import Glibc
 package import Logging
 import Platform
-import Synchronization
 
 package final class MountKeeper: Sendable {
     private struct State {
@@ -22,7 +21,7 @@ package final class MountKeeper: Sendable {
     private let settings: MountSettings
     private let crashLimit: Int
     private let log: Logger
-    private let state = Mutex(State())
+    private let state = Locked(State())
     private var links: MountLinks { settings.links }
 
     /// The mount fails after `crashLimit` crashes within a minute.

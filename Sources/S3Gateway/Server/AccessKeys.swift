@@ -2,8 +2,8 @@
 // secret of each access key follows from the gateway's own key.
 
 import Base
+import Platform
 import S3Protocol
-import Synchronization
 import Transport
 import Wire
 
@@ -18,7 +18,7 @@ final class AccessKeys: Sendable {
         .invalidAccessKey, "The access key is unknown to this gateway, revoked or expired.")
 
     private let ring: KeyRing
-    private let cache = Mutex(Cache())
+    private let cache = Locked(Cache())
 
     init(_ ring: KeyRing) { self.ring = ring }
 

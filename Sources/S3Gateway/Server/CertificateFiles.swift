@@ -5,7 +5,7 @@
 
 import Logging
 package import MartletKit
-import Synchronization
+import Platform
 import Transport
 
 package final class CertificateFiles: Sendable {
@@ -14,13 +14,13 @@ package final class CertificateFiles: Sendable {
     let certificate: ServerCertificate
     private let paths: [String]
     /// The content at the last attempt; nil if the files could not be read.
-    private let seen: Mutex<[[UInt8]]?>
+    private let seen: Locked<[[UInt8]]?>
 
     package init(chain: String, key: String) throws(MartletError) {
         paths = [chain, key]
         let content = try Self.read(paths)
         certificate = ServerCertificate()
-        seen = Mutex(content)
+        seen = Locked(content)
         try load(content)
     }
 

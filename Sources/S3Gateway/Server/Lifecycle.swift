@@ -45,7 +45,7 @@ final class Lifecycle: Sendable {
     private let day: Interval
     /// How often the rules are read, and a failed scan continues.
     private let interval: Interval
-    private let configurations = Mutex<[[UInt8]: Configuration]>([:])
+    private let configurations = Locked<[[UInt8]: Configuration]>([:])
     private let hasChanged = Monitor(false)
     private let removed = Atomic<UInt64>(0)
 

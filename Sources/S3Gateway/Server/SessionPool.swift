@@ -13,7 +13,6 @@ import Logging
 import MartletKit
 import Platform
 import S3Protocol
-import Synchronization
 import Transport
 import Wire
 
@@ -83,7 +82,7 @@ final class SessionPool: Sendable {
     private let root: BucketRoot
     private let names: NameCache
     private let entries = Monitor<[UInt64: Entry]>([:])
-    private let places = Mutex<[UInt64: Place]>([:])
+    private let places = Locked<[UInt64: Place]>([:])
 
     init(_ target: CellTarget, _ options: ClientOptions, _ root: BucketRoot, _ names: NameCache) {
         (self.target, self.options, self.root, self.names) = (target, options, root, names)

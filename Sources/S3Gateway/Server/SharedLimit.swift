@@ -1,7 +1,7 @@
 // A limit that access keys share, such as the memory for request bodies.
 
 import Base
-import Synchronization
+import Platform
 
 final class SharedLimit: Sendable {
     /// A part of the limit. It is returned with the last reference.
@@ -17,7 +17,7 @@ final class SharedLimit: Sendable {
     }
 
     private let limit: Int
-    private let shares = Mutex(TenantShares())
+    private let shares = Locked(TenantShares())
 
     init(_ limit: Int) { self.limit = limit }
 

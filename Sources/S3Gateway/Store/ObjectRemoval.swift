@@ -10,18 +10,17 @@ import FileTree
 import MartletKit
 import Platform
 package import S3Protocol
-import Synchronization
 
 /// Groups deletions for `martlet deleted restore --last`, as a mount does: a removal ends with a
 /// write or a pause.
 package final class RemovalCounter: Sendable {
     private let user: UInt32
     /// `last` is nil if the removal has ended.
-    private let state: Mutex<(number: UInt32, last: Instant?)>
+    private let state: Locked<(number: UInt32, last: Instant?)>
 
     init(user: UInt32, first: UInt64) {
         self.user = user
-        state = Mutex((UInt32(truncatingIfNeeded: first), nil))
+        state = Locked((UInt32(truncatingIfNeeded: first), nil))
     }
 
     /// For a deletion.

@@ -9,7 +9,7 @@
 package import Base
 import Glibc
 package import NIOCore
-import Synchronization
+import Platform
 
 /// Why a host name has no address.
 package struct LookupFailure: Error, Hashable, Sendable, CustomStringConvertible {
@@ -50,7 +50,7 @@ package final class HostResolver: Sendable {
 
     private let lookup: @Sendable (String) -> Answer
     private let refreshInterval: Interval
-    private let state = Mutex(State())
+    private let state = Locked(State())
 
     /// `lookup` may block.
     package init(

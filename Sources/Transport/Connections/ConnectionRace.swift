@@ -8,7 +8,7 @@
 import Base
 import NIOCore
 import NIOPosix
-import Synchronization
+import Platform
 
 /// One attempt to give a link its TCP connection. Used on the link's event loop only.
 final class ConnectionRace: @unchecked Sendable {
@@ -108,9 +108,9 @@ final class ConnectionRace: @unchecked Sendable {
 
     /// Carries the answer from the resolver's thread to the event loop.
     private final class Lookup: Sendable {
-        private let race: Mutex<ConnectionRace?>
+        private let race: Locked<ConnectionRace?>
 
-        init(_ race: ConnectionRace) { self.race = Mutex(race) }
+        init(_ race: ConnectionRace) { self.race = Locked(race) }
         func abandon() { race.withLock { $0 = nil } }
         func deliver(_ answer: HostResolver.Answer) {
             race.withLock { slot in

@@ -8,7 +8,7 @@
 
 package import Base
 import NIOCore
-import Synchronization
+import Platform
 package import Wire
 
 /// A connection to one peer. Safe from any thread; `close` it when it is no longer needed.
@@ -36,7 +36,7 @@ package final class PeerConnection: LinkOwner, Sendable {
     private static let sweepTime = TimeAmount.milliseconds(50)
 
     private let eventLoop: any EventLoop
-    private let state = Mutex(State())
+    private let state = Locked(State())
     /// Set once, on the loop, before anything is sent.
     private let link: NIOLoopBoundBox<Link?>
     private let opened: @Sendable (Result<PeerConnection, TransportError>) -> Void

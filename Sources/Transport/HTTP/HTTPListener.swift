@@ -5,11 +5,11 @@ import Glibc
 package import NIOCore
 import NIOPosix
 import NIOSSL
-import Synchronization
+import Platform
 
 /// A certificate chain with its key, which can be replaced while the listener runs.
 package final class ServerCertificate: Sendable {
-    fileprivate let context = Mutex<NIOSSLContext?>(nil)
+    fileprivate let context = Locked<NIOSSLContext?>(nil)
 
     package init() {}
 

@@ -3,21 +3,22 @@
 // processes speak by the newest key that both have.
 
 import Glibc
+import Platform
 import Synchronization
 package import Wire
 
 /// Keys that are taken, the newest first. Safe from any thread.
 package final class KeyRing: Sendable {
-    private let keys: Mutex<[CellKey]>
+    private let keys: Locked<[CellKey]>
     private let changes = Atomic<UInt64>(0)
-    private let fingerprintCache = Mutex<(keys: [CellKey], values: [UInt64])>(([], []))
+    private let fingerprintCache = Locked<(keys: [CellKey], values: [UInt64])>(([], []))
     /// Seconds since 1970, for certificates.
     let wall: @Sendable () -> Int
 
     /// At least one.
     package init(_ keys: [CellKey], wall: @escaping @Sendable () -> Int = { time(nil) }) {
         precondition(!keys.isEmpty, "a process without a key")
-        self.keys = Mutex(keys)
+        self.keys = Locked(keys)
         self.wall = wall
     }
     package convenience init(_ key: CellKey) { self.init([key]) }

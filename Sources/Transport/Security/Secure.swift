@@ -13,7 +13,7 @@
 
 import NIOCore
 import NIOSSL
-import Synchronization
+import Platform
 import Wire
 
 /// One side of TLS.
@@ -31,7 +31,7 @@ final class SecureSide: Sendable {
     /// What callers may call this server; nil: it is the side that calls.
     private let names: [String]?
     /// By the IP addresses in the certificate.
-    private let made = Mutex<[[String]: Made]>([:])
+    private let made = Locked<[[String]: Made]>([:])
 
     init(calling keys: KeyRing) { (self.keys, names) = (keys, nil) }
     init(listening keys: KeyRing, names: [String]) { (self.keys, self.names) = (keys, names) }
@@ -126,7 +126,7 @@ final class SecureSide: Sendable {
 final class Greetings: Sendable {
     /// Two for each disk that a server can have.
     private static let most = 128
-    private let open = Mutex<[String: Int]>([:])
+    private let open = Locked<[String: Int]>([:])
 
     /// False: it has too many.
     func begin(_ host: String) -> Bool {

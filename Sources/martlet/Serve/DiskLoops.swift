@@ -9,7 +9,6 @@ import Logging
 import MartletKit
 import Node
 import Platform
-import Synchronization
 
 final class DiskLoops: Sendable {
     fileprivate enum State {
@@ -17,17 +16,17 @@ final class DiskLoops: Sendable {
         case serving(ChunkServer)
         case failed
     }
-    private let states: Mutex<[State]>
+    private let states: Locked<[State]>
     /// Why disks on the command line were not started.
-    private let refusals: Mutex<[String]>
+    private let refusals: Locked<[String]>
     private let count: Int
     private let worker: WorkerThread
     private let logger: Logger
 
     init(count: Int, refusals: [String], worker: WorkerThread, logger: Logger) {
-        self.refusals = Mutex(refusals)
+        self.refusals = Locked(refusals)
         self.worker = worker
-        states = Mutex([])
+        states = Locked([])
         self.count = count
         self.logger = logger
     }

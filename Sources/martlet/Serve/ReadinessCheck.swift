@@ -12,7 +12,6 @@ import MartletAdmin
 import MartletKit
 import Node
 import Platform
-import Synchronization
 import Transport
 
 final class ReadinessCheck: Sendable {
@@ -28,7 +27,7 @@ final class ReadinessCheck: Sendable {
 
     private let disks: DiskLoops
     private let target: CellTarget
-    private let state = Mutex(State())
+    private let state = Locked(State())
     private let checks = JobQueue<Void>()
 
     /// The thread lasts as long as the process.

@@ -6,7 +6,6 @@ import ClientSessions
 import LayerWorker
 import Logging
 import Platform
-import Synchronization
 
 final class WorkerThread: Sendable {
     private struct State {
@@ -21,7 +20,7 @@ final class WorkerThread: Sendable {
     private let target: CellTarget
     private let name: String
     private let logger: Logger
-    private let state = Mutex(State())
+    private let state = Locked(State())
     private let stopped = Latch()
 
     init(target: CellTarget, name: String, logger: Logger) {

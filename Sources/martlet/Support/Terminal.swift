@@ -4,7 +4,6 @@ import Base
 import Glibc
 import MartletKit
 import Platform
-import Synchronization
 
 /// From now on SIGINT or SIGTERM calls `stop`, and a second signal ends the process. No thread may
 /// have been started yet, because threads inherit the signal mask.
@@ -26,9 +25,9 @@ func onInterruption(_ stop: @escaping @Sendable () -> Void) {
 
 /// A line on standard error that is redrawn until `finish`. It appears only on a terminal.
 final class ProgressLine: Sendable {
-    private let isShowing: Mutex<Bool>
+    private let isShowing: Locked<Bool>
 
-    init(isWanted: Bool = true) { isShowing = Mutex(isWanted && isatty(2) == 1) }
+    init(isWanted: Bool = true) { isShowing = Locked(isWanted && isatty(2) == 1) }
 
     /// Redraws the line on a thread. `text` may keep its own state between calls.
     func show<State: Sendable>(

@@ -8,7 +8,6 @@ import Base
 import Glibc
 import MartletKit
 import Platform
-import Synchronization
 import Transport
 import Wire
 
@@ -27,7 +26,7 @@ final class WebHealthMetrics: Sendable {
     /// An expired result is withheld after this.
     private static let staleLimit = Interval.seconds(600)
 
-    private let state = Mutex(State())
+    private let state = Locked(State())
     private let refreshes = JobQueue<Void>()
     private let scrapes = JobQueue<Scrape>()
 
