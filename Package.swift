@@ -157,8 +157,8 @@ let package = Package(
 
         // The Kubernetes driver without gRPC. Its program is declared below.
         module(
-            "CSIDriver", "Base", "Platform", "Wire", "Transport", "Client", "Mount", "MartletKit",
-            "VolumeTools", "MartletAdmin", log, settings: unoptimized),
+            "CSIDriver", "Base", "Platform", "Wire", "Transport", "ClientSessions", "Client",
+            "Mount", "MartletKit", "VolumeTools", "MartletAdmin", log, settings: unoptimized),
 
         // Test tools.
         module("DiskModel", "Base", "Store", path: "Tests/DiskModel"),

@@ -75,8 +75,8 @@ private final class TestNode {
     func unpublish(_ pods: String...) throws {
         for pod in pods { try plugin.serve { try $0.unpublish("v", at: target(pod)) } }
     }
-    func health(_ pod: String) throws -> VolumeHealth {
-        try plugin.serve { try $0.health(of: "v", at: target(pod)) }
+    func health(_ pod: String, patience: Interval = .seconds(600)) throws -> VolumeHealth {
+        try plugin.serve { try $0.health(of: "v", at: target(pod), patience: patience) }
     }
 
     var mountCount: Int {
@@ -91,6 +91,12 @@ private final class TestNode {
     func signalMount(_ number: Int32) { for pid in processes { kill(pid, number) } }
     /// Neither process may react to the death of the other.
     func killMount() { [SIGSTOP, SIGKILL].forEach(signalMount) }
+
+    func awaitHang(of pod: String) throws {
+        try eventually("the volume condition shows the hang") {
+            try health(pod, patience: .seconds(2)).problem?.contains("hanging") == true
+        }
+    }
 
     /// A call that is waiting at the time of the abort gets another error than later ones.
     func awaitDeath(of pod: String) throws {
@@ -143,6 +149,8 @@ extension [Sample] {
             try deadMounts(node)
             try staticVolume(node)
             try lostChanges(node)
+            try singleNode(node)
+            try replacedKey(node)
         }
     }
 
@@ -176,7 +184,7 @@ extension [Sample] {
         node.signalMount(SIGSTOP)
         defer { node.signalMount(SIGCONT) }
         try node.publish("b")
-        _ = try node.health("b")
+        try node.awaitHang(of: "b")
         try node.unpublish("a", "b", "a")
         #expect(node.mountCount == 1 && names(in: node.target("")) == ["v"])
     }
@@ -238,6 +246,36 @@ extension [Sample] {
         try node.unpublish("a")
         try node.unstage()
         try eventually("the loss is reported") { node.plugin.samples[.losses] == 1 }
+    }
+
+    /// A second staging path gets a mount of its own, as another node does.
+    private func singleNode(_ node: TestNode) throws {
+        let other = node.target("v/other")
+        mkdir(other, 0o755)
+        let rival = try MountRequest(volume: "v", staging: other, capability: Capability(mode: 7))
+        try node.publish("a", node.request(mode: 7))
+        #expect(status { try node.stage(rival) } == .unavailable)
+        try node.startPlugin()
+        try node.cell.shell("echo first > kubelet/a/f")
+        #expect(status { try node.stage(rival) } == .unavailable && node.mountCount == 2)
+        try node.unpublish("a")
+        try node.unstage()
+        try node.stage(rival)
+        #expect(readText(other + "/f") == "first\n")
+        try node.plugin.serve { try $0.unstage("v", at: other) }
+    }
+
+    private func replacedKey(_ node: TestNode) throws {
+        try node.publish("a")
+        try node.cell.shell(
+            "m key revoke node; m key new node --path /k8s/volumes -o new.key; mv new.key node.key")
+        try node.awaitDeath(of: "a")
+        try eventually("a new pod gets a mount with the new key") {
+            (try? node.publish("b")) != nil
+        }
+        #expect(readText(node.target("b/f")) == "first\n")
+        try node.unpublish("a", "b")
+        try node.unstage()
     }
 
     @Test("An open file survives the replacement of the plugin, the holder and the mount process")

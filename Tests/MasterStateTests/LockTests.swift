@@ -209,6 +209,24 @@ private struct LockWorkload {
         #expect(outcomes.granted > 100 && outcomes.refused > 100 && outcomes.fenced > 0)
     }
 
+    @Test("From format 5 on, a directory takes a range lock, which ends with the directory (K44)")
+    func directories() throws {
+        var cell = Cell.withJournals()
+        cell.expect(.done, .raise(format: 4))
+        let lock = FileLock(inode: cell.create("mounted", .directory), flavour: .posix, owner: 1)
+        cell.fails(.isDirectory, .lock(lock))
+        cell.expect(.done, .raise(format: 5))
+        cell.succeeds(.lock(lock))
+        cell.succeeds(.lock(.names(of: lock.inode)))
+        cell.succeeds(.unlock([.names(of: lock.inode)]))
+        cell.replace(with: try decode(encode(cell.metadata)))
+        let holder = cell.session
+        cell.session = cell.open(nonce: 2)
+        #expect(cell.change(.lock(lock)) == .held(holder, lock))
+        cell.succeeds(.removeDirectory(parent: .root, name: [UInt8](name: "mounted")))
+        #expect(try decode(encode(cell.metadata)).tree.locks.counts.locks == 0)
+    }
+
     @Test("Owners who wait for each other in a ring are found, others are not")
     func deadlocks() {
         var cell = Cell()

@@ -79,6 +79,8 @@ final class RestartableMount: @unchecked Sendable {
     private(set) var servers: [Server] = []
     /// The number of processes that have died without a suspension.
     private(set) var crashes = 0
+    /// The directory of an exclusive mount.
+    var locked: InodeID?
     /// Runs in each successor before it serves.
     var didTakeOver: (Server, InheritedState) -> Void = { _, _ in }
 
@@ -114,21 +116,32 @@ final class RestartableMount: @unchecked Sendable {
         isPaused = false
         scenario.start(new.program) { [self] program in
             program.connect()
-            if !isFirst { try takeOver(new) }
+            let lock = locked.map { MountLock(on: $0, group: 0, owner: 1) }
+            if !isFirst {
+                try takeOver(new, lock)
+            } else if let lock {
+                try new.files.masters.require(lock, Deadline(at: nil))
+            }
             new.isServing = true
             for caller in callers { serve(caller, in: new) }
         }
     }
 
-    private func takeOver(_ new: Server) throws {
+    private func takeOver(_ new: Server, _ lock: MountLock?) throws {
         let abandoned = Set(callers.compactMap { $0.pending?.request })
-        let state = try new.files.takeOver(abandoned: abandoned, failed: [])
+        let state = try new.files.takeOver(abandoned: abandoned, failed: [], lock: lock)
         for handle in state.handles { new.handles[handle.file.number] = handle.file }
         didTakeOver(new, state)
         for caller in callers where caller.pending?.call.isRepeatable == false {
             scenario.reached.insert("call-failed")
             caller.pending.take()?.call.reply(.io)
         }
+    }
+
+    /// Runs `body` in the current process, once that serves.
+    func perform(_ body: @escaping @Sendable (Server) throws -> Void) {
+        scenario.waitUntil("the takeover") { isServing }
+        scenario.perform(server.program) { [server] _ in try body(server) }
     }
 
     func add(_ next: @escaping (_ request: UInt64) -> KernelCall?) {

@@ -51,7 +51,7 @@ final class RestartsScenario: StoryScenario, Scenario, @unchecked Sendable {
         start(observer) { $0.connect() }
         mount.start()
         wait(.seconds(2))
-        inMount { [self] in own = try $0.program.makeDirectory(1, in: .root) }
+        mount.perform { [self] in own = try $0.program.makeDirectory(1, in: .root) }
         switch story {
         case .programs: runPrograms()
         case .lateWrite: deliverLateWrite()
@@ -77,20 +77,6 @@ final class RestartsScenario: StoryScenario, Scenario, @unchecked Sendable {
         }
     }
 
-    private func inMount(_ body: @escaping @Sendable (RestartableMount.Server) throws -> Void) {
-        waitUntil("the takeover") { mount.isServing }
-        let server = mount.server
-        perform(server.program) { _ in try body(server) }
-    }
-
-    private func waitUntil(_ subject: @autoclosure () -> String, _ holds: () -> Bool) {
-        let deadline = world.now + .seconds(90)
-        while !holds(), world.failure == nil {
-            expect(world.now < deadline, "liveness", "\(subject()) does not finish")
-            wait(.milliseconds(5))
-        }
-    }
-
     private final class Opened: @unchecked Sendable {
         var (handle, inode) = (UInt64(0), InodeID.root)
     }
@@ -99,7 +85,7 @@ final class RestartsScenario: StoryScenario, Scenario, @unchecked Sendable {
         _ number: Int, _ content: [UInt8], in directory: InodeID, appends: Bool = false
     ) -> Opened {
         let opened = Opened()
-        inMount { server in
+        mount.perform { server in
             let (file, _) = try server.files.create(
                 directory, Program.name(number), mode: 0o644, user: 0, group: 0, exclusive: true,
                 options: OpenOptions(read: true, write: true, append: appends))
@@ -116,7 +102,7 @@ final class RestartsScenario: StoryScenario, Scenario, @unchecked Sendable {
     }
 
     private func expectContent(_ content: [UInt8], _ opened: Opened, _ check: String) {
-        inMount { [self] server in
+        mount.perform { [self] server in
             let found = try? server.program.read(server.file(opened.handle))
             expect(found == content, check, "the open file has \(found?.count ?? -1) bytes")
         }
@@ -135,7 +121,7 @@ final class RestartsScenario: StoryScenario, Scenario, @unchecked Sendable {
         let (removed, doomed) = (
             open(5, Program.content(5), in: own), open(6, Program.content(6), in: shared)
         )
-        inMount { [self] in try $0.files.unlink(own, Program.name(5)) }
+        mount.perform { [self] in try $0.files.unlink(own, Program.name(5)) }
         let appender = RecordAppender(self, handle: log.handle)
         let locker = RangeLocker(self, handle: ranges.handle, inode: ranges.inode)
         let turns = LockedCounter(self, handle: counter.handle, inode: counter.inode)
@@ -166,7 +152,9 @@ final class RestartsScenario: StoryScenario, Scenario, @unchecked Sendable {
         }
         guard mount.crashes == 0 else { return }
         reached.insert("restarts-only")
-        inMount { [self] in expect($0.files.lossSummary == nil, "errors", "a loss is reported") }
+        mount.perform { [self] in
+            expect($0.files.lossSummary == nil, "errors", "a loss is reported")
+        }
     }
 
     /// `meanwhile` runs once, between the end of a process and the start of the next.
@@ -206,10 +194,10 @@ final class RestartsScenario: StoryScenario, Scenario, @unchecked Sendable {
     private func deliverLateWrite() {
         let opened = open(2, [1], in: .root)
         if random.chance(2, of: 3) {
-            inMount { $0.release(opened.handle) }
+            mount.perform { $0.release(opened.handle) }
             perform(observer) { try $0.put(2, [1], in: .root) }
             wait(.seconds(3))
-            inMount { opened.handle = $0.keep(try $0.program.open(2, in: .root)) }
+            mount.perform { opened.handle = $0.keep(try $0.program.open(2, in: .root)) }
         }
         let process = mount.server.program.process
         nonisolated(unsafe) var late: [Frame] = []
@@ -252,7 +240,7 @@ final class RestartsScenario: StoryScenario, Scenario, @unchecked Sendable {
         let opened = open(2, [1], in: own)
         nonisolated(unsafe) var cachedUntil = Instant.zero
         waitUntil("the caching") {
-            inMount { [self] server in
+            mount.perform { [self] server in
                 server.program.process.kernelCache.withCacheTTL(opened.inode) { ttl in
                     if let ttl { cachedUntil = world.now + ttl }
                 }
@@ -275,7 +263,7 @@ final class RestartsScenario: StoryScenario, Scenario, @unchecked Sendable {
         let kernel = SimKernel(mount.server.program)
         kernel.mount()
         let written = Opened()
-        inMount { [self] server in
+        mount.perform { [self] server in
             let closed = try kernel.open(2, in: .root)
             _ = try kernel.read(closed)
             try kernel.close(closed)
@@ -287,7 +275,7 @@ final class RestartsScenario: StoryScenario, Scenario, @unchecked Sendable {
         mount.didTakeOver = { kernel.remount($0.program, $1.handles.map(\.file)) }
         replaceProcess()
         perform(observer) { try $0.put(2, second, in: .root) }
-        inMount { [self] server in
+        mount.perform { [self] server in
             server.program.sleep(.milliseconds(100))
             guard let handle = kernel.mounted[written.handle] else { throw FileError.io }
             expect(try kernel.read(handle) == first, "stale-pages", "lost bytes are cached")
@@ -299,12 +287,12 @@ final class RestartsScenario: StoryScenario, Scenario, @unchecked Sendable {
     private func expireSession() {
         let (locked, plain) = (open(2, [1], in: .root), open(3, [2], in: own))
         let lock = FileLock(inode: locked.inode, flavour: .flock, owner: 1)
-        inMount { try $0.program.lock(lock, $0.file(locked.handle)) }
+        mount.perform { try $0.program.lock(lock, $0.file(locked.handle)) }
         mount.crash()
         perform(observer) { try $0.lock(lock, $0.open(2, in: .root)) }
         mount.start()
         expectContent([2], plain, "errors")
-        inMount { [self] server in
+        mount.perform { [self] server in
             let found = try? server.program.read(server.file(locked.handle))
             expect(found == nil, "locks", "a read succeeds without its lock")
         }
@@ -315,7 +303,7 @@ final class RestartsScenario: StoryScenario, Scenario, @unchecked Sendable {
         let (removed, retained) = (open(2, [1], in: .root), open(3, [2], in: .root))
         let other = open(4, [3], in: .root)
         let kernel = SimKernel(mount.server.program)
-        inMount { server in
+        mount.perform { server in
             kernel.mounted.order.willSendEntry(
                 try server.files.lookup(.root, Program.name(3)), named: nil)
             server.release(retained.handle)
@@ -334,7 +322,7 @@ final class RestartsScenario: StoryScenario, Scenario, @unchecked Sendable {
         expectContent([1], removed, "orphans")
         expectContent([3], other, "orphans")
         wait(Limits.sessionRenewal * 3)
-        inMount { [self] server in
+        mount.perform { [self] server in
             expect(exists(retained.inode, server), "orphans", "a file that the kernel uses is gone")
             server.program.process.kernelCache.forget(retained.inode, count: 1)
             for opened in [removed, other] { server.release(opened.handle) }
@@ -353,7 +341,7 @@ final class RestartsScenario: StoryScenario, Scenario, @unchecked Sendable {
             directory = try program.makeDirectory(7, in: .root)
             try program.put(2, [1], in: directory)
         }
-        inMount { server in
+        mount.perform { server in
             for _ in 0..<20 {
                 _ = try server.program.list(directory)
                 server.program.sleep(.milliseconds(200))
@@ -373,7 +361,7 @@ final class RestartsScenario: StoryScenario, Scenario, @unchecked Sendable {
     /// be recalled.
     private func crashWithSyncedOrphan() {
         let opened = open(2, Program.content(2), in: own)
-        inMount { [self] server in
+        mount.perform { [self] server in
             try server.files.unlink(own, Program.name(2))
             try server.files.syncNames()
         }
@@ -385,7 +373,7 @@ final class RestartsScenario: StoryScenario, Scenario, @unchecked Sendable {
     /// Only journal entries are lost. They change three of four directories.
     private func loseJournal() {
         nonisolated(unsafe) var folders: [InodeID] = []
-        inMount { [self] server in
+        mount.perform { [self] server in
             folders = try (10..<14).map { try server.program.makeDirectory($0, in: own) }
             try server.program.makeEmptyFile(2, in: folders[1])
             try server.files.syncAll()
@@ -396,7 +384,7 @@ final class RestartsScenario: StoryScenario, Scenario, @unchecked Sendable {
             }
         }
         replaceProcess()
-        inMount { [self] server in
+        mount.perform { [self] server in
             let failures = folders.map { (try? server.files.syncNames(in: $0)) == nil }
             expect(
                 failures == [false, true, true, true], "silent-loss", "directories: \(failures)")
@@ -410,7 +398,7 @@ final class RestartsScenario: StoryScenario, Scenario, @unchecked Sendable {
         let (draft, name) = (Program.name(2), Program.name(3))
         let opened = open(2, [], in: own)
         _ = open(4, [1], in: own)
-        inMount { [self] server in
+        mount.perform { [self] server in
             server.release(opened.handle)
             try server.files.syncAll()
             try server.program.put(2, in: own)
@@ -421,7 +409,7 @@ final class RestartsScenario: StoryScenario, Scenario, @unchecked Sendable {
             waitUntil("the takeover") { mount.isServing }
             replaceProcess(crashes: false)
         }
-        inMount { [self] server in
+        mount.perform { [self] server in
             let files = server.files
             guard try server.program.get(2, in: own) != Program.content(2) else { return }
             reached.insert("draft-lost")
@@ -444,13 +432,13 @@ final class RestartsScenario: StoryScenario, Scenario, @unchecked Sendable {
         let opened = open(2, [1], in: own)
         // The first sync takes the file's error, so this handle fails only with its own.
         let second = Opened()
-        inMount { [self] server in
+        mount.perform { [self] server in
             second.handle = server.keep(try server.program.open(2, in: own))
             try server.program.write([2], to: server.file(opened.handle))
         }
         for isReported in [false, true, nil] {
             replaceProcess(crashes: isReported != nil || random.chance(1, of: 2))
-            inMount { [self] server in
+            mount.perform { [self] server in
                 let (file, other) = try (server.file(opened.handle), server.file(second.handle))
                 func sync(_ report: SyncReport) -> [Void?] {
                     [

@@ -52,6 +52,8 @@ package enum ScenarioName: String, CaseIterable, Sendable {
     case tenants
     /// A mount process is restarted or crashes while programs use it.
     case restarts
+    /// A mount holds the lock of its directory.
+    case exclusive
     /// Recovery of the metadata from the chunk servers. The seed selects one of five stories.
     case archive
     /// Moved, cloned, rolled-back and lost disks. The seed selects a story.
@@ -131,6 +133,7 @@ package func simulate(
         case .trees: TreesScenario(seed: seed, random: &random)
         case .overlays: OverlaysScenario(seed: seed, random: &random)
         case .tenants: TenantsScenario(seed: seed, random: &random)
+        case .exclusive: ExclusiveScenario(seed: seed, random: &random)
         case .restarts: RestartsScenario(seed: seed, random: &random)
         case .accidents: AccidentsScenario(seed: seed, random: &random)
         case .archive: ArchiveScenario(seed: seed, random: &random)

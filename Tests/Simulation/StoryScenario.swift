@@ -94,10 +94,12 @@ class StoryScenario: WorldObserver, @unchecked Sendable {
         finish(program)
     }
 
-    func finish(_ program: Program) {
+    func finish(_ program: Program) { waitUntil("\(program.state)") { program.isIdle } }
+
+    func waitUntil(_ subject: @autoclosure () -> String, _ holds: () -> Bool) {
         let deadline = world.now + .seconds(90)
-        while !program.isIdle, world.failure == nil {
-            expect(world.now < deadline, "liveness", "\(program.state) does not finish")
+        while !holds(), world.failure == nil {
+            expect(world.now < deadline, "liveness", "\(subject()) does not finish")
             wait(.milliseconds(5))
         }
     }

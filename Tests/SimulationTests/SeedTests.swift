@@ -276,6 +276,13 @@ private func expectNoFailure(
             ])
     }
 
+    @Test("An exclusive mount keeps its lock, or else changes nothing more (K44)")
+    func exclusive() async throws {
+        try await expectNoFailure(
+            "exclusive", from: 0, count: 300, batch: 6,
+            probes: ["takeovers", "returning-after-partition", "replaced-after-partition"])
+    }
+
     @Test("The chunk servers alone restore every unchanged file at any instant (A1 to A6)")
     func archive() async throws {
         try await expectNoFailure("archive", from: 0, count: 10, probes: ["checked-after-deletion"])

@@ -7,12 +7,15 @@ from .base import expect, run, wait
 from .second import NAME, second_node
 from .site import (
     WRITERS,
+    await_event,
     await_release,
     claim,
     new_revision,
+    phase,
     pod,
     pods_of,
     remove,
+    request_pod,
     shell,
     test,
     upgrade,
@@ -57,3 +60,34 @@ def lost_node() -> None:
         expect(shell("survivor", "cd /data; flock lock cat file; echo new >file"), "synced")
         print(f"   the lock was free after {time.monotonic() - start:.0f} s")
         remove("pods", "survivor")
+
+
+@test
+def read_write_once() -> None:
+    """One node at a time gets the claim: after an unmount, or after the loss of the other node."""
+
+    def await_refusal(name: str, node: str) -> None:
+        request_pod(name, "single", node=node)
+        await_event(name, "has an exclusive mount")
+        expect(phase("pods", name), "Pending")
+
+    def await_start(name: str) -> None:
+        wait(f"the pod {name} starts", lambda: phase("pods", name) == "Running")
+
+    with second_node() as second:
+        await_plugins()
+        claim("single", accessModes=["ReadWriteOnce"])
+        pod("first", "single")
+        pod("neighbour", "single")
+        shell("first", "echo first >/data/file")
+        await_refusal("second", NAME)
+        remove("pods", "first", "neighbour")
+        await_start("second")
+        shell("second", "echo second >>/data/file; sync /data/file")
+        await_refusal("third", "node-1")
+        second.lose_power()
+        start = time.monotonic()
+        await_start("third")
+        print(f"   the next pod ran after {time.monotonic() - start:.0f} s")
+        expect(shell("third", "cat /data/file"), "first\nsecond")
+        remove("pods", "third")

@@ -2,7 +2,7 @@
 
 /// Locks that see each other; those of other flavours do not.
 package enum LockFlavour: UInt8, Hashable, Sendable, CaseIterable {
-    /// Of ranges: fcntl's, those of open file descriptions too.
+    /// Byte ranges of fcntl, including OFD locks. On a directory, the lock of a mount (K44).
     case posix = 1
     /// Of whole files.
     case flock = 2

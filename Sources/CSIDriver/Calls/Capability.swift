@@ -14,7 +14,7 @@ package struct Capability: Sendable {
 
         var isReadOnly: Bool { self == .singleNodeReader || self == .multiNodeReader }
         /// Whether the volume may be published at only one path of a node.
-        var isExclusive: Bool {
+        var allowsOnePod: Bool {
             [.singleNodeWriter, .singleNodeReader, .singleNodeSingleWriter].contains(self)
         }
     }
@@ -26,6 +26,8 @@ package struct Capability: Sendable {
     let flags: UInt
 
     var isReadOnly: Bool { flags & UInt(MS_RDONLY) != 0 }
+    /// Whether no other node may write to the volume meanwhile.
+    var isExclusive: Bool { !isReadOnly && mode != .multiNodeMultiWriter }
 
     /// Throws INVALID_ARGUMENT for anything that the driver does not support.
     package init(

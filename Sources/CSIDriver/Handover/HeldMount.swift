@@ -25,11 +25,14 @@ struct MountRecord: Sendable {
     let directory: RemotePath
     let staging: String
     let options: [String]
+    /// No other node may mount the volume for writing. Release 0.2.0 does not know this option.
+    var isExclusive = false
     /// `major:minor`, as in mountinfo.
     var device = ""
 
     var words: [String] {
         [volume, directory.bytes.text, staging, options.joined(separator: ","), device]
+            + [isExclusive ? "exclusive" : ""]
     }
 }
 
@@ -40,6 +43,7 @@ extension MountRecord {
         }
         self.init(
             volume: words[0], directory: try RemotePath(words[1]), staging: words[2],
-            options: options, device: words[4])
+            options: options, isExclusive: words.dropFirst(5).first == "exclusive", device: words[4]
+        )
     }
 }

@@ -5,8 +5,9 @@
 //  2. Only a live mount of the requested volume is bound, never the directory below it.
 //  3. Cleanup succeeds for missing, dead and hung mounts.
 
-import Base
+package import Base
 import Client
+import ClientSessions
 import Glibc
 import Logging
 import MartletKit
@@ -65,10 +66,11 @@ package struct NodeService: Sendable {
             throw DriverError(
                 .failedPrecondition, "the staging directory \(point.path) does not exist")
         }
-        let record = MountRecord(
+        var record = MountRecord(
             volume: request.volume, directory: request.directory, staging: point.path,
             options: request.capability.options)
         _ = try table.program.access.use { try directory(of: record, $0) }
+        record.isExclusive = try request.capability.isExclusive && canLock(request.volume)
         if entry != nil {
             log.warning("replacing the dead mount at \(point.path)")
             try point.detachAll()
@@ -77,6 +79,17 @@ package struct NodeService: Sendable {
         holder.flush()
         log.info("staged the volume \(request.volume) at \(point.path)")
         return mount
+    }
+
+    /// A cell of release 0.2.0 still serves all claims, but cannot keep a second node away.
+    private func canLock(_ volume: String) throws -> Bool {
+        let isSupported = try table.program.access.use {
+            try $0.fileSystem.masters.supports(.directoryLocks, Deadline(Limits.commandDeadline))
+        }
+        if !isSupported {
+            log.warning("the cell runs an older release, so other nodes can also mount \(volume)")
+        }
+        return isSupported
     }
 
     private func directory(of record: MountRecord, _ service: VolumeService) throws -> InodeID {
@@ -102,7 +115,7 @@ package struct NodeService: Sendable {
                 let isReadOnly =
                     readOnly || request.capability.isReadOnly || mount.record.options.contains("ro")
                 if try isPublished(request.volume, at: target, isReadOnly: isReadOnly) { return }
-                if request.capability.mode.isExclusive, let other = binds(of: mount).first {
+                if request.capability.mode.allowsOnePod, let other = binds(of: mount).first {
                     throw DriverError(
                         .failedPrecondition,
                         "the access mode allows one pod, and the volume is published at \(other)")
@@ -187,7 +200,10 @@ package struct NodeService: Sendable {
     }
 
     /// Asks the cell instead of the mount, because statfs(2) on a hung mount cannot be cancelled.
-    package func health(of volume: String, at path: String) throws -> VolumeHealth {
+    /// A mount counts as hung after `patience`.
+    package func health(of volume: String, at path: String, patience: Interval = .seconds(30))
+        throws -> VolumeHealth
+    {
         try checkText(volume, field: "volume ID")
         try checkText(path, field: "volume path")
         let entry = path.hasPrefix("/") ? MountPoint(path).entry : nil
@@ -198,13 +214,17 @@ package struct NodeService: Sendable {
         guard let mount else {
             return VolumeHealth(problem: "the mount is dead; delete the pod to get a new one")
         }
+        // The cell's answer can depend on the hung mount.
+        if let problem = mount.problem ?? mount.stall(after: patience) {
+            return VolumeHealth(problem: problem)
+        }
         do {
             let space = try pending.exclusively("the statistics of \(volume)") {
                 try table.program.access.use {
                     try $0.fileSystem.space(at: directory(of: mount.record, $0))
                 }
             }
-            return VolumeHealth(space: space, problem: mount.problem)
+            return VolumeHealth(space: space)
         } catch {
             return VolumeHealth(problem: "\(error)")
         }

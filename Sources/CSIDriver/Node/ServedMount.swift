@@ -18,10 +18,13 @@ struct MountProgram: Sendable {
     }
 
     func start(_ record: MountRecord, takingOver held: HeldMount?) throws -> SupervisedMount {
+        // Two static volumes may name one directory, and do not exclude each other.
+        let group = Checksum(of: Array(record.volume.utf8)).value
+        let lock = record.isExclusive ? ["exclusive=\(group)"] : []
         let arguments = [
             "mount", "\(access.cell):\(directory(of: record).bytes.text)", record.staging,
             "--foreground", "--key", access.key, "-o",
-            (["keeper"] + record.options).joined(separator: ","),
+            (["keeper"] + lock + record.options).joined(separator: ","),
         ]
         do {
             return try SupervisedMount.start(
@@ -29,7 +32,9 @@ struct MountProgram: Sendable {
                 takingOver: held?.inheritance,
                 within: Self.startLimit)
         } catch {
-            throw DriverError(.unavailable, "cannot mount the volume \(record.volume): \(error)")
+            let mode = record.isExclusive ? ", whose first access mode allows one node" : ""
+            throw DriverError(
+                .unavailable, "cannot mount the volume \(record.volume)\(mode): \(error)")
         }
     }
 }
@@ -82,6 +87,17 @@ final class ServedMount: Sendable {
             guard state.process == nil else { return nil }
             return state.failure ?? "the volume \(record.volume) waits for its mount process"
         }
+    }
+
+    /// Describes a process that is stopped, or has a call that has run for longer than `patience`.
+    func stall(after patience: Interval) -> String? {
+        guard let held, let progress = MountMemory.progress(in: held.inheritance.log) else {
+            return nil
+        }
+        let time = BootClock.now() - progress
+        guard time > patience else { return nil }
+        return "the mount has been hanging for \(time.wholeSeconds) s; see `martlet health` and "
+            + "the log of the node's plugin"
     }
 
     /// Runs `body` while no other thread starts or suspends the process.

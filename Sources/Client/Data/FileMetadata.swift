@@ -221,7 +221,7 @@ package final class FileMetadata: Sendable {
             do throws(FileError) {
                 session = try metadata.masters.session(deadline)
             } catch {
-                // The key was revoked, so there will be no new session.
+                // Without its key or its mount lock, the client gets no new session.
                 if error == .accessDenied { node.change { $0.buffer.abandon(.io) } }
                 throw error
             }

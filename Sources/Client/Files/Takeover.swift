@@ -35,14 +35,14 @@ package struct InheritedState: Sendable {
 extension FileSystem {
     /// Must follow `connect` and precede all other calls if the recovery log has a predecessor. It
     /// waits for the cell without a limit. `abandoned` lists the requests that the predecessor has
-    /// not answered, and `failed` the files whose background writes are among them. Errors:
-    /// accessDenied (the key is invalid).
-    package func takeOver(abandoned: Set<UInt64>, failed: [InodeID]) throws(FileError)
-        -> InheritedState
+    /// not answered, and `failed` the files whose background writes are among them. `lock` is that
+    /// of an exclusive mount. Errors: accessDenied (the key is invalid).
+    package func takeOver(abandoned: Set<UInt64>, failed: [InodeID], lock: MountLock? = nil)
+        throws(FileError) -> InheritedState
     {
         guard let log = masters.recovery else { throw .invalid }
         var takeover = Takeover(
-            client: self, log: log,
+            client: self, log: log, mountLock: lock,
             inheritance: Inheritance(log, abandoned: abandoned, data.names, data.losses))
         return try takeover.run(failed: failed)
     }
@@ -55,6 +55,7 @@ private struct Takeover {
 
     let client: FileSystem
     let log: RecoveryLog
+    let mountLock: MountLock?
     var inheritance: Inheritance
 
     mutating func run(failed: [InodeID]) throws(FileError) -> InheritedState {
@@ -67,6 +68,7 @@ private struct Takeover {
         let failedEntries = failed.map { log.add(.unsynced($0, nil)) }
         let session = try replaceSessions(after: cacheEnd)
         for entry in inheritance.sessionEntries { log.remove(entry) }
+        if let mountLock { try require(mountLock) }
         let handles = try reopen()
         restoreHolds(handles, in: session)
         let lost = Set(inheritance.unsynced + failed)
@@ -133,7 +135,8 @@ private struct Takeover {
     }
 
     private func claimLocks(in session: ClientSession) throws(FileError) {
-        let owners = inheritance.holds.filter { $0.session == session.id }.map(\.lock)
+        var owners = inheritance.holds.filter { $0.session == session.id }.map(\.lock)
+        if let mountLock { owners.append(mountLock.range) }
         let claimed = Set(owners)
         let changes = inheritance.lockChanges.filter { change in
             let range = change.range
@@ -147,6 +150,17 @@ private struct Takeover {
             try send(.replay(Array(changes[start...].prefix(Succession.listLength))), session)
         }
         try send(.finish, session)
+    }
+
+    /// The takeover continues after a refusal, so that the mount can report its losses and end.
+    private func require(_ lock: MountLock) throws(FileError) {
+        do throws(FileError) {
+            try Self.insisting("the lock of the mount") { (deadline) throws(FileError) in
+                try client.masters.require(lock, deadline)
+            }
+        } catch {
+            if lock.refusal == nil { throw error }
+        }
     }
 
     private func send(_ step: Succession, _ session: ClientSession) throws(FileError) {

@@ -433,7 +433,9 @@ final class DelegationCache: Sendable {
             resume(in: session, files)
         } catch {
             if error == .accessDenied, state.withLock({ $0.session != nil }) {
-                clientLog.error("client key revoked or expired; remount with a valid key")
+                if masters.lockRefusal == nil {
+                    clientLog.error("client key revoked or expired; remount with a valid key")
+                }
                 resume(in: nil, files)
             }
             _ = state.wait(atMost: Limits.retryLast) { $0.isClosed ? () : nil }

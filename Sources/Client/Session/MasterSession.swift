@@ -27,6 +27,9 @@ package final class MasterSession: Sendable {
         /// A thread is opening a session.
         var isOpening = false
         var isPinned = false
+        /// Each new session must take this lock. Until it has, it is the `candidate`.
+        var required: MountLock?
+        var candidate: ClientSession?
         var sessionRecord = RecoveryLog.Entry.none
         /// The number of possible leader changes.
         var leaderChanges = 0
@@ -90,6 +93,11 @@ package final class MasterSession: Sendable {
 
     /// The error of the last failed attempt to reach a master.
     package var lastError: TransportError? { state.withLock { $0.lastError } }
+
+    /// Whether the masters have refused the key as revoked or expired since they last accepted it.
+    package var isKeyRefused: Bool { state.withLock { $0.refusals.hasRefusal } }
+    /// Why an exclusive mount gets no further session.
+    package var lockRefusal: MountLock.Refusal? { state.withLock { $0.required }?.refusal }
 
     /// The mtime for a write that begins now. It follows the local wall clock, with which callers
     /// compare it. That clock may be wrong, so the leader's last reported time bounds it.
@@ -207,6 +215,20 @@ package final class MasterSession: Sendable {
         if let known { return known }
         defer { state.update { $0.isOpening = false } }
         guard !state.withLock({ $0.isPinned }) else { throw .io }
+        while true {
+            let (lock, waiting) = state.withLock { ($0.required, $0.candidate) }
+            guard lock?.refusal == nil else { throw .accessDenied }
+            let session = if let waiting, !waiting.isDead { waiting } else { try open(deadline) }
+            try session.unlessEnded { () throws(FileError) in
+                try lock?.acquire(in: session, self, deadline)
+            }
+            if session.isDead { continue }
+            state.update { ($0.session, $0.candidate) = (session, nil) }
+            return session
+        }
+    }
+
+    private func open(_ deadline: Deadline) throws(FileError) -> ClientSession {
         let nonce = Host.random()
         let change = Change.openSession(nonce: nonce, label: label)
         let request = MetadataRequest(
@@ -218,12 +240,21 @@ package final class MasterSession: Sendable {
         let session = ClientSession(id: id)
         session.live(at: asked)
         session.extendLease(from: asked)
-        state.update { state in
+        state.withLock { state in
             recovery?.set(&state.sessionRecord, to: .session(id, nonce: nonce))
-            state.session = session
+            state.candidate = session
             state.time = (time, asked, BootClock.now())
         }
         return session
+    }
+
+    /// Takes a mount's lock in the live session and in all later ones. It must precede the first
+    /// change. Errors: accessDenied (an invalid key, or the lock's `refusal`), timedOut.
+    package func require(_ lock: MountLock, _ deadline: Deadline) throws(FileError) {
+        state.withLock { $0.required = lock }
+        try inSession(deadline) { (session) throws(FileError) in
+            try lock.acquire(in: session, self, deadline)
+        }
     }
 
     /// Runs `body` in the live session, and again in a new one whenever its session ends first.

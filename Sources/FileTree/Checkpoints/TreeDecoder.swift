@@ -207,9 +207,14 @@ package struct TreeDecoder: Sendable {
 
     private mutating func readLock(_ reader: inout ByteReader) throws(DecodeError) {
         let held = HeldLock(session: try reader.read(), lock: try FileLock(from: &reader))
-        let kind = held.lock.flavour == .names ? FileKind.directory : .file
+        let kinds: [FileKind?] =
+            switch held.lock.flavour {
+            case .names: [.directory]
+            case .posix: [.file, .directory]
+            case .flock, .append, .end: [.file]
+            }
         guard let slot = tree.inodes.find(held.lock.inode), held.lock.fault == nil,
-            tree.inodes[slot].kind == kind, held.session.rawValue <= lastSession,
+            kinds.contains(tree.inodes[slot].kind), held.session.rawValue <= lastSession,
             tree.locks.locks.last.map({ $0.key < held.key }) ?? true
         else { throw Self.wrong("lock", held.lock.inode.rawValue) }
         tree.locks.add(held)

@@ -140,7 +140,7 @@ extension FileTree {
         guard locks.locks.count <= 4 * Limits.heldNames else { return true }
         let directory = inodes.id(slot)
         return locks.locks.contains {
-            $0.lock.flavour != .names && home(of: $0.lock.inode) == directory
+            $0.lock.inode != directory && home(of: $0.lock.inode) == directory
         }
     }
     /// Whether the directory contains a file that is delegated by itself.

@@ -13,9 +13,7 @@ extension FileTree {
     mutating func lock(
         _ request: FileLock, by session: SessionID
     ) throws(FileError) -> Outcome {
-        let slot =
-            request.flavour == .names
-            ? try delegableSlot(request, session) : try fileSlot(request.inode)
+        let slot = try lockableSlot(request, session)
         // Linux releases an flock before it requests the other mode.
         if request.flavour == .flock,
             locks.ownLocks(request, session).first?.isExclusive != request.isExclusive
@@ -32,6 +30,16 @@ extension FileTree {
         if let (holder, lock) = obstacle(to: request, of: session) { return .held(holder, lock) }
         try replaceLocks(request, by: session, isHeld: true)
         return .opened(attributes(slot), headLayout(slot))
+    }
+
+    private func lockableSlot(_ request: FileLock, _ session: SessionID) throws(FileError) -> Int {
+        if request.flavour == .names { return try delegableSlot(request, session) }
+        if request.flavour == .posix, context.format >= Feature.directoryLocks.format,
+            let slot = try? directorySlot(request.inode)
+        {
+            return slot
+        }
+        return try fileSlot(request.inode)
     }
 
     /// Unlocking a range that is not locked, or a file that no longer exists, succeeds.

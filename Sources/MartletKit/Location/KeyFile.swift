@@ -115,9 +115,11 @@ package struct KeyFile: Sendable {
     /// Reloads the key file every second for the life of the process. A server accepts only the
     /// next step of a rotation, because any other key would lock it out.
     package static func follow(
-        _ path: String, _ ring: KeyRing, of cell: CellID, isServer: Bool = false
+        _ path: String, _ ring: KeyRing, of cell: CellID, isServer: Bool = false,
+        whileForeign: @escaping @Sendable () -> Void = {}
     ) {
-        let loop = reloadLoop(path, ring, of: cell, isServer: isServer) {
+        let loop = reloadLoop(path, ring, of: cell, isServer: isServer, whileForeign: whileForeign)
+        {
             sleep(1)
             return true
         }
@@ -125,8 +127,10 @@ package struct KeyFile: Sendable {
     }
 
     /// The body of a thread that reloads the file after each `pause`, until that returns false.
+    /// It calls `whileForeign` each time that the file has the key of another cell or client.
     static func reloadLoop(
         _ path: String, _ ring: KeyRing, of cell: CellID, isServer: Bool = false,
+        whileForeign: @escaping @Sendable () -> Void = {},
         while pause: @escaping @Sendable () -> Bool
     ) -> @Sendable () -> Void {
         // Symbolic links stay unresolved, because their targets may change.
@@ -151,6 +155,7 @@ package struct KeyFile: Sendable {
                         continue
                     }
                     guard file.cell ?? cell == cell, file.keyID == ring.current.client?.id else {
+                        whileForeign()
                         throw MartletError(.denied, "\(path) now belongs to another cell or client")
                     }
                     guard !isServer || file.keys.contains(where: ring.all.contains) else {

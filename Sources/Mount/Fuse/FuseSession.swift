@@ -3,6 +3,7 @@
 //   serving ──(unmounted from outside)──────────────► readers end ─► flush, done
 //      ├──(SIGTERM, SIGINT)─► unmount ─► not busy ──► readers end ─► flush, done
 //      │                         └────► busy ► lazily ─► grace over ─► flush, done
+//      ├──(lock lost, or key replaced)─► abort the connection ────────► done
 //      ├──(restart)─► check the new program ─► `Handover` ─► execve
 //      └──(its supervisor asks, ends or sends SIGTERM)─► `Handover` ─► exit
 //
@@ -15,6 +16,7 @@
 import Base
 import CFuse
 package import Client
+package import ClientSessions
 import Glibc
 package import Logging
 import Platform
@@ -72,6 +74,8 @@ package final class FuseSession: Sendable {
         case signal(Int32)
         case request(MountMessage, from: DescriptorChannel)
         case parentEnded
+        /// The cell will never serve this mount again.
+        case barred(cause: String)
         /// The readers have ended, or the grace period has.
         case ended
     }
@@ -127,7 +131,7 @@ package final class FuseSession: Sendable {
     /// waits for the cell without a limit.
     package init(
         _ fileSystem: FileSystem, _ memory: MountMemory, _ settings: MountSettings,
-        options: SystemOptions, log: Logger
+        options: SystemOptions, lock: MountLock?, log: Logger
     ) throws(MountError) {
         (self.fileSystem, self.memory, self.settings, self.log) = (
             fileSystem, memory, settings, log
@@ -138,7 +142,8 @@ package final class FuseSession: Sendable {
             connection = try FuseConnection(inheriting: inherited.fuse, operations, memory)
             operations.pages.begin(
                 connection, SizeRefresh(point: settings.point, device: memory.device))
-            repeated = try operations.takeOver(memory, device: connection.device, log: log)
+            repeated = try operations.takeOver(
+                memory, lock: lock, device: connection.device, log: log)
         } else {
             if SizeExtension.probe() == false {
                 log.warning(
@@ -166,6 +171,11 @@ package final class FuseSession: Sendable {
         while true {
             switch events.wait(for: { $0.isEmpty ? nil : $0.removeFirst() }) {
             case .ended: return finish()
+            case .barred(let cause):
+                log.error("the mount ends: \(cause)")
+                // After an unmount, programs would write to the directory below the mount.
+                if let device = memory.device { MountGuard.abort(device: device) }
+                return finish()
             case .signal where links.roles.contains(.supervised),
                 .parentEnded where links.roles.contains(.supervised):
                 suspendAndRetry()
@@ -184,6 +194,13 @@ package final class FuseSession: Sendable {
         }
     }
 
+    /// Call this while the key file has another key. A mount cannot change its key, so it makes way
+    /// for a new mount once the masters refuse the old one.
+    package func keyWasReplaced() {
+        guard fileSystem.masters.isKeyRefused else { return }
+        post(.barred(cause: "its key is invalid, and its key file has another one; mount again"))
+    }
+
     private func post(_ event: Event) { events.update { $0.append(event) } }
 
     private func start() {
@@ -196,6 +213,8 @@ package final class FuseSession: Sendable {
             NamedThread.detach("read-ahead") { point.raiseReadAhead(toKiB: 1_024) }
         }
         NamedThread.detach("signals") { self.watchSignals() }
+        readers.recordProgress()
+        NamedThread.detach("progress") { self.watchProgress() }
         NamedThread.detach("malloc-trim") {
             while true {
                 BootClock.sleep(Limits.sessionRenewal)
@@ -257,6 +276,16 @@ package final class FuseSession: Sendable {
                 guard descriptors.isConnected else { endProcess(1) }
                 post(.parentEnded)
             }
+        }
+    }
+
+    private func watchProgress() {
+        while true {
+            if let refusal = fileSystem.masters.lockRefusal {
+                return post(.barred(cause: refusal.description))
+            }
+            BootClock.sleep(.seconds(1))
+            readers.recordProgress()
         }
     }
 

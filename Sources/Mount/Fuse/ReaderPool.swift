@@ -49,6 +49,8 @@ final class ReaderPool: Sendable {
         var freeSlots: [Int] = []
         /// By slot, the threads that may be waiting in the kernel.
         var reading = [pthread_t?](repeating: nil, count: ReaderPool.slots)
+        /// By slot, the start of each running call that is not a wait for a lock.
+        var starts = [Instant?](repeating: nil, count: ReaderPool.slots)
 
         var busy: Int { running - waiting - min(locking, ReaderPool.lockWaits) }
 
@@ -83,6 +85,12 @@ final class ReaderPool: Sendable {
     /// The kernel's number of the request that the calling thread is serving.
     static var currentRequest: UInt64 {
         pthread_getspecific(slotKey).map(RequestSlot.init)?.unique ?? 0
+    }
+
+    /// Lets a supervisor notice a stopped process, or a call that hangs. Call it periodically.
+    func recordProgress() {
+        let oldest = state.withLock { $0.starts.lazy.compactMap { $0 }.min() }
+        memory[.progress] = UInt64((oldest ?? BootClock.now()).nanoseconds)
     }
 
     /// Starts the threads. Each slot in `inherited` gets one that first serves the slot's request.
@@ -130,7 +138,7 @@ final class ReaderPool: Sendable {
             let (operation, inode, size) = (slot.opcode, slot.node, slot.length)
             let isLocking = operation == FuseOpcode.setLockAndWait
             let since = BootClock.now()
-            if let next = takeUp(index, isLocking) { grow(next) }
+            if let next = takeUp(index, isLocking, at: since) { grow(next) }
             connection.process(buffer, count: size)
             slot.clear()
             meter.add(operation, of: inode, since: since)
@@ -193,13 +201,13 @@ final class ReaderPool: Sendable {
     }
 
     /// Marks the thread as busy. Returns the slot for another thread, if one must be started.
-    private func takeUp(_ index: Int, _ isLocking: Bool) -> Int? {
+    private func takeUp(_ index: Int, _ isLocking: Bool, at now: Instant) -> Int? {
         state.withLock { state in
             state.reading[index] = nil
             state.waiting -= 1
-            if isLocking { state.locking += 1 }
+            if isLocking { state.locking += 1 } else { state.starts[index] = now }
             guard state.waiting == 0, state.busy < Self.most else { return nil }
-            state.grownAt = BootClock.now()
+            state.grownAt = now
             return state.addThread()
         }
     }
@@ -208,7 +216,7 @@ final class ReaderPool: Sendable {
     /// threads are idle and this one must exit.
     private func layDown(_ index: Int, _ isLocking: Bool) -> Bool? {
         state.withLock { state in
-            if isLocking { state.locking -= 1 }
+            if isLocking { state.locking -= 1 } else { state.starts[index] = nil }
             if state.waiting >= Self.idle,
                 state.waiting >= Self.idleUnderLoad
                     || BootClock.now() - state.grownAt >= Self.lingering

@@ -4,13 +4,16 @@
 import Base
 import Client
 import ClientKernel
+import ClientSessions
 import Logging
 import Platform
 
 extension FuseOperations {
     /// Takes over, and fails the inherited requests that must not run twice. Returns the slots of
     /// the others. The kernel's requests must not be read before this returns.
-    func takeOver(_ memory: MountMemory, device: Int32, log: Logger) throws(MountError) -> [Int] {
+    func takeOver(_ memory: MountMemory, lock: MountLock?, device: Int32, log: Logger)
+        throws(MountError) -> [Int]
+    {
         // An answered request must not be repeated: it could take a lock that was released since.
         let pending = (0..<ReaderPool.slots).filter { memory.slot($0).isUnanswered(on: device) }
         let slots = pending.map(memory.slot)
@@ -18,7 +21,7 @@ extension FuseOperations {
         do throws(FileError) {
             state = try fileSystem.takeOver(
                 abandoned: Set(slots.map(\.unique)),
-                failed: slots.filter(\.isBackgroundWrite).map { inode($0.node) })
+                failed: slots.filter(\.isBackgroundWrite).map { inode($0.node) }, lock: lock)
         } catch {
             throw .system("taking over the mount's session", error.errno)
         }

@@ -21,6 +21,9 @@ package final class MountMemory: @unchecked Sendable {
         case restarts, crashes
         /// The number of times that the list of masters was written.
         case masterLists
+        case lockOwner
+        /// The mount has answered all calls that it read before this instant, except lock waits.
+        case progress
     }
     private static let magic: UInt64 = 0x544E_4D54_4C54_524D  // "MRTLTMNT"
     private static let version: UInt64 = 1
@@ -103,6 +106,19 @@ package final class MountMemory: @unchecked Sendable {
             let parts = newValue?.split(separator: ":").compactMap { UInt64($0) } ?? []
             (self[.major], self[.minor]) = (parts.first ?? 0, parts.last ?? 0)
         }
+    }
+
+    /// The lock of a mount with `-o exclusive=GROUP`.
+    package func mountLock(group: UInt32) -> MountLock {
+        if self[.lockOwner] == 0 { self[.lockOwner] = .random(in: 1 ... .max) }
+        return MountLock(on: root, group: group, owner: self[.lockOwner])
+    }
+
+    /// Reads the field `progress` of another process's mount. A mount of release 0.2.0 has none.
+    package static func progress(in descriptor: Descriptor) -> Instant? {
+        var value: Int64 = 0
+        let count = pread(descriptor.number, &value, 8, off_t(8 * Field.progress.rawValue))
+        return count == 8 && value != 0 ? Instant(nanoseconds: value) : nil
     }
 
     /// The masters that the last process knew; none if that was of release 0.2.0. Two areas take

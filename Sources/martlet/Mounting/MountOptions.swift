@@ -22,6 +22,8 @@ struct MountOptions: Sendable {
     var keepsTrying = false
     /// `keeper`: a parent process replaces the mount process, up to this many crashes in a minute.
     var crashLimit: Int?
+    /// `exclusive`: no other mount of the directory may have the same group.
+    var exclusiveGroup: UInt32?
     /// Those that every file system has.
     var system = SystemOptions()
     /// All that were given, as they were given.
@@ -30,7 +32,7 @@ struct MountOptions: Sendable {
     static let longestDeadline = 3_650 * 86_400.0
     private static let own = [
         "cache=SIZE", "buffer=SIZE", "key=FILE", "log=FILE", "metrics=HOST:PORT",
-        "deadline=TIME", "bg", "keeper",
+        "deadline=TIME", "bg", "keeper", "exclusive",
     ]
     /// The options that a restart can change.
     static let restartable = ["cache", "buffer", "key"]
@@ -62,6 +64,12 @@ struct MountOptions: Sendable {
                 throw MartletError(.usage, "mount option '\(word)': must be from 1s to 3650d")
             }
             deadline = seconds
+        case "exclusive":
+            guard let group = word == "exclusive" ? 0 : UInt32(value) else {
+                throw MartletError(
+                    .usage, "mount option '\(word)': the group must be from 0 to \(UInt32.max)")
+            }
+            exclusiveGroup = group
         case "bg" where word == "bg", "fg" where word == "fg": keepsTrying = word == "bg"
         default: return try tune(word) ? true : system.add(word)
         }

@@ -35,12 +35,16 @@ struct MountServer {
         }
         FuseSession.prepareProcess()
         startLogging(to: logPath)
-        KeyFile.follow(keyPath, target.keys, of: target.cell)
+        let serving = Monitor<FuseSession?>(nil)
+        KeyFile.follow(keyPath, target.keys, of: target.cell) {
+            serving.withLock { $0 }?.keyWasReplaced()
+        }
         if let crashLimit = options.crashLimit, !links.roles.contains(.kept) {
             return MountKeeper(settings, crashLimit: crashLimit, log: Logger(label: "keeper")).run()
         }
         let logger = Logger(label: "mount")
         let session = try settings.whileStarting { try start(logger) }
+        serving.withLock { $0 = session }
         if let address = options.metrics { serveMetrics(of: session, on: address, logger) }
         return session.run()
     }
@@ -66,7 +70,32 @@ struct MountServer {
         memory.masters = target.masters
         client.didLearnMasters = { memory.masters = $0 }
         let fileSystem = try CellOptions.connect(to: target, retryingUntil: end, client)
-        return try FuseSession(fileSystem, memory, settings, options: system, log: logger)
+        let lock = options.exclusiveGroup.map(memory.mountLock)
+        func session() throws -> FuseSession {
+            try FuseSession(fileSystem, memory, settings, options: system, lock: lock, log: logger)
+        }
+        guard let lock, links.inherited == nil else { return try session() }
+        do {
+            try acquire(lock, fileSystem, until: end)
+            return try session()
+        } catch {
+            // The lock would otherwise last until the session expires.
+            fileSystem.close()
+            throw error
+        }
+    }
+
+    private func acquire(_ lock: MountLock, _ fileSystem: FileSystem, until end: Instant)
+        throws(MartletError)
+    {
+        do throws(FileError) {
+            try fileSystem.masters.require(lock, Deadline(at: end))
+        } catch {
+            guard let refusal = lock.refusal else {
+                throw MartletError(file: error, "locking \(path) for an exclusive mount")
+            }
+            throw MartletError(.failed, "\(path): \(refusal)")
+        }
     }
 
     /// Waits for the cell and finds the directory to mount. Only this client has a deadline. The

@@ -12,6 +12,7 @@ package struct RefusalBackoff: Sendable {
 
     package init() {}
 
+    package var hasRefusal: Bool { first != nil }
     /// Whether the last refusal still stands for a new attempt.
     package func isRefused(at now: Instant) -> Bool { now < nextAttempt ?? now }
 
