@@ -23,7 +23,7 @@ import Wire
 final class RestartsScenario: StoryScenario, Scenario, @unchecked Sendable {
     private enum Story: String, CaseIterable {
         case lateWrite, cachedNames, lostPages, expired, slowTakeover, leasedOpen, repeatedReport
-        case syncedOrphan, lostJournal, lostDraft, programs
+        case syncedOrphan, lostJournal, lostDraft, linked, programs
     }
     private static let mostProcesses = 6
 
@@ -64,6 +64,7 @@ final class RestartsScenario: StoryScenario, Scenario, @unchecked Sendable {
         case .syncedOrphan: crashWithSyncedOrphan()
         case .lostJournal: loseJournal()
         case .lostDraft: nameLostDraft()
+        case .linked: crashAfterLink()
         }
     }
 
@@ -423,6 +424,20 @@ final class RestartsScenario: StoryScenario, Scenario, @unchecked Sendable {
             expect(renamed == nil, "silent-loss", "rename")
             expect((try? files.syncAll()) == nil, "silent-loss", "the mount reports nothing")
             _ = try files.link(opened.inode, own, name)
+        }
+    }
+
+    /// A program publishes a file by a link and does not sync it, as git does (K42).
+    private func crashAfterLink() {
+        mount.perform { [self] server in
+            try server.program.put(2, in: own)
+            let draft = try server.files.lookup(own, Program.name(2)).inode
+            _ = try server.files.link(draft, own, Program.name(3))
+        }
+        replaceProcess()
+        mount.perform { [self] server in
+            let found = try server.program.get(3, in: own)
+            expect(found == Program.content(2), "silent-loss", "the linked file is lost")
         }
     }
 

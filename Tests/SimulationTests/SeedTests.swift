@@ -270,7 +270,7 @@ private func expectNoFailure(
     @Test("A mount's successor keeps its locks and files, and reports every loss (K30 to K34)")
     func restarts() async throws {
         try await expectNoFailure(
-            "restarts", from: 0, count: 560, batch: 40,
+            "restarts", from: 0, count: 572, batch: 44,
             probes: [
                 "call-failed", "crash-in-takeover", "draft-lost", "loss-reported", "restarts-only",
             ])

@@ -125,8 +125,8 @@ extension FileSystem {
                 parent: parent, name: name, kind: .symlink, mode: 0o777, user: user, group: group,
                 target: target), cancellation)
     }
-    /// Creates a hard link. Errors: exists, tooManyLinks, notPermitted (a directory), io (content
-    /// of the file is lost).
+    /// Creates a durable hard link (K42). Errors: exists, tooManyLinks, notPermitted (a directory),
+    /// io (content of the file is lost).
     package func link(
         _ inode: InodeID, _ parent: InodeID, _ name: [UInt8],
         _ cancellation: Cancellation? = nil
@@ -140,6 +140,9 @@ extension FileSystem {
             let outcome = try namespace.giveName(by: change, deadline) { () throws(FileError) in
                 if data.losses.isUnreported(inode) { throw .io }
             }
+            // git publishes each object by a link, and never syncs it. It outlives a crash of the
+            // mount, and would then store an index that names a lost object.
+            try metadata.commitJournal(.all, deadline)
             return try entry(outcome)
         }
     }
