@@ -11,7 +11,7 @@ import Testing
     }
 
     @Test("Descriptors, locks and mappings survive a restart; a refused one changes nothing")
-    func restart() throws { try check("restart", "idmap", "refusals") }
+    func restart() throws { try check("restart", "idmap", "refusals", "exclusive") }
 
     @Test("They survive a crash with a keeper, which repeats reads and fails changes")
     func keeper() throws {

@@ -6,6 +6,7 @@ import itertools
 import json
 import mmap
 import os
+import re
 import shutil
 import signal
 import struct
@@ -370,6 +371,34 @@ def dead_mount():
                 mount.process.wait(60)
             error_of(os.close, file)
             assert ("lost" in martlet("umount", mount.path, status=int(has_loss))) == has_loss
+
+
+def exclusive():
+    """A mount whose lock has passed to another one ends, and `umount` reports its lost write."""
+    martlet("mkdir", "/single")
+    source, key = f"{CELL}:/single", FOLDER / "reader.key"
+    martlet("key", "new", "only-reads", "--read-only", "-o", key)
+    (FOLDER / "rival").mkdir()
+    rival = "mount", source, FOLDER / "rival", "-o"
+    assert "for writers" in martlet(*rival, f"exclusive,key={key}", status=2)
+    with Mount("single", "exclusive", source) as mount:
+        mount.restart()
+        (session,) = re.findall(r"client (\d+) has", martlet(*rival, "exclusive", status=1))
+        evict, replace = Command("client", "evict", session), Command(*rival, "exclusive")
+        file = write(mount / "file", b"synced")
+        with stopped("chunkserver"):
+            os.write(file, b"lost")
+            mount.process.send_signal(signal.SIGSTOP)
+        evict.run()
+        replace.run()
+        try:
+            mount.process.send_signal(signal.SIGCONT)
+            mount.process.wait(120)
+            assert error_of(os.close, file) == "ENOTCONN"
+            assert "lost" in martlet("umount", mount.path, status=1)
+            assert (FOLDER / "rival/file").read_bytes().startswith(b"synced")
+        finally:
+            martlet("umount", FOLDER / "rival")
 
 
 def idmap():

@@ -69,8 +69,11 @@ package struct NodeService: Sendable {
         var record = MountRecord(
             volume: request.volume, directory: request.directory, staging: point.path,
             options: request.capability.options)
-        _ = try table.program.access.use { try directory(of: record, $0) }
-        record.isExclusive = try request.capability.isExclusive && canLock(request.volume)
+        record.isExclusive = try table.program.access.use { service in
+            let root = try directory(of: record, service)
+            guard request.capability.isExclusive else { return false }
+            return try canLock(root, of: request.volume, service.fileSystem)
+        }
         if entry != nil {
             log.warning("replacing the dead mount at \(point.path)")
             try point.detachAll()
@@ -81,15 +84,14 @@ package struct NodeService: Sendable {
         return mount
     }
 
-    /// A cell of release 0.2.0 still serves all claims, but cannot keep a second node away.
-    private func canLock(_ volume: String) throws -> Bool {
-        let isSupported = try table.program.access.use {
-            try $0.fileSystem.masters.supports(.directoryLocks, Deadline(Limits.commandDeadline))
-        }
-        if !isSupported {
+    /// A mount that cannot write needs no lock. A cell of release 0.2.0 has no such lock.
+    private func canLock(_ root: InodeID, of volume: String, _ files: FileSystem) throws -> Bool {
+        guard !root.isHistorical, files.ownKey?.isReadOnly != true else { return false }
+        guard try files.masters.supports(.directoryLocks, Deadline(files.timeout, nil)) else {
             log.warning("the cell runs an older release, so other nodes can also mount \(volume)")
+            return false
         }
-        return isSupported
+        return true
     }
 
     private func directory(of record: MountRecord, _ service: VolumeService) throws -> InodeID {

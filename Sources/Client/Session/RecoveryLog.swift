@@ -65,7 +65,8 @@ package final class RecoveryLog: @unchecked Sendable {
         return records.contains { _, record in
             switch record {
             case .unsynced: true
-            case .losses(let count, _, _, _): count > 0
+            case .failures(_, let count, let reported, _): count > reported
+            case .losses(let count, _, let failsSync, _): count > 0 || failsSync
             default: false
             }
         }

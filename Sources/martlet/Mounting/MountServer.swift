@@ -113,7 +113,14 @@ struct MountServer {
                 "the option idmap hides the callers' ids from the mount, so it cannot be used with "
                     + "a key that squashes root")
         }
-        return (try Self.directory(path, in: client), client.ownKey?.isReadOnly ?? false)
+        let root = try Self.directory(path, in: client)
+        let isReadOnly = client.ownKey?.isReadOnly ?? false
+        if options.exclusiveGroup != nil, isReadOnly || root.isHistorical {
+            throw MartletError(
+                .usage,
+                "the option exclusive is for writers; omit it for a snapshot or a read-only key")
+        }
+        return (root, isReadOnly)
     }
 
     /// Fails unless the masters would let this process supersede the mount's session.
