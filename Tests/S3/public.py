@@ -80,6 +80,23 @@ def closed_files(stage):
 
 
 @quick
+def restored(stage):
+    """A restore brings back the objects and the mode, but not a policy that was deleted."""
+    bucket, s3 = stage.bucket(volume=[]), stage.s3
+    s3("PUT", bucket / "a", b"content").ok()
+    open_bucket(s3, bucket).ok()
+    mode = bucket.folder.stat().st_mode
+    martlet("snapshot", "create", stage.root + bucket.path, "open")
+    s3("DELETE", bucket.path, query={"policy": ""}).ok()
+    s3("DELETE", bucket / "a").ok()
+    bucket.folder.chmod(0o700)
+    martlet("snapshot", "restore", stage.root + bucket.path, "open")
+    equal(s3("GET", bucket / "a").body, b"content")
+    refused(anonymous(s3, "GET", bucket / "a"), *DENIED)
+    equal(bucket.folder.stat().st_mode, mode)
+
+
+@quick
 def only_the_owner(stage):
     """Whoever may write to a bucket still cannot open it (G16)."""
     bucket, (_, key) = stage.bucket(), stage.new_key(owner="2000:2000")

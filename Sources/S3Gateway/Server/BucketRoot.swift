@@ -39,10 +39,13 @@ struct BucketRoot: Sendable {
             try self.trail(to: root)
         }
         guard trail.count > root.count, trail[root.count].kind == .directory else {
+            let remedy = fileSystem.ownKey.map {
+                "this key reaches only \($0.path.printable), which must be a bucket or contain the root"
+            }
             throw MartletError(
                 .notFound,
-                "--root \(path.text) is not a directory, or its path has a symbolic link; create "
-                    + "it with `martlet mkdir`")
+                "--root \(path.text) is not a directory, or its path has a symbolic link; "
+                    + (remedy ?? "create it with `martlet mkdir`"))
         }
     }
 

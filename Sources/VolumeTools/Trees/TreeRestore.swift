@@ -5,6 +5,7 @@
 // removes the staging directories of an earlier attempt.
 
 package import Base
+import Client
 package import MartletKit
 package import Wire
 
@@ -13,6 +14,8 @@ package struct TreeRestore {
     /// those that a claim allows beyond the limit.
     private static let spareSnapshots = 3
     private static let safetyPrefix = "before-restore-"
+    /// The extended attributes with the public policy and the lifecycle rules of an S3 bucket.
+    private static let bucketRulePrefix = Array("security.martlet.s3.".utf8)
 
     private let service: VolumeService
     private let volume: VolumeStatus
@@ -40,7 +43,7 @@ package struct TreeRestore {
                 return try HeldClaim.with(claim, service, progress) { claim in
                     let (plan, kept) = try prepare(target, claim)
                     safety = kept
-                    try apply(plan)
+                    try apply(plan, keepsBucketRules: true)
                     return kept
                 }
             }
@@ -98,7 +101,7 @@ package struct TreeRestore {
             let volumes = Dictionary(try service.list())
             plan.roots = volumes.mapValues(\.volume.root)
             try RestoreCheck(plan.difference, in: volume.volume.id, volumes).checkBoundaries()
-            try apply(plan)
+            try apply(plan, keepsBucketRules: false)
         }
     }
 
@@ -119,7 +122,21 @@ package struct TreeRestore {
             stagingName: Array(".martlet-restore-\(present)".utf8))
     }
 
-    private func apply(_ plan: Plan) throws {
+    /// Gives the image of a directory the present rules of its bucket. Returns nil if it has those.
+    /// Older rules could open the bucket again, or expire the restored objects.
+    private func withPresentRules(_ image: InodeImage, of directory: InodeID) throws -> InodeImage?
+    {
+        func isRule(_ name: [UInt8]) -> Bool { name.starts(with: Self.bucketRulePrefix) }
+        let files = service.fileSystem
+        let present = try files.extendedAttributes(directory).filter(isRule).map {
+            ExtendedAttribute(name: $0, value: try files.extendedAttribute(directory, $0))
+        }
+        var result = image
+        result.extended = image.extended.filter { !isRule($0.name) } + present
+        return Set(result.extended) == Set(image.extended) ? nil : result
+    }
+
+    private func apply(_ plan: Plan, keepsBucketRules: Bool) throws {
         let editor = TreeEditor(plan.difference, service, progress)
         let roots = try editor.run(
             stagingAs: plan.stagingName, in: plan.roots,
@@ -131,10 +148,16 @@ package struct TreeRestore {
             for row in rows {
                 let (id, entry) = (row.id, row.value)
                 // A fresh clone lacks only its flags, and a directory's mtime has changed since.
-                guard let new = entry.new?.attributes,
+                guard let image = entry.new, case let new = image.attributes,
                     entry.old != nil || new.kind == .directory || new.isFlagged
                 else { continue }
                 let object = try editor.object(id)
+                if keepsBucketRules, entry.old?.kind == .directory, entry.hasNewExtendedAttributes,
+                    let kept = try withPresentRules(image, of: object.inode)
+                {
+                    try service.fileSystem.apply(kept, to: object.inode, isFresh: false)
+                    continue
+                }
                 let action: CloneItem.Action = entry.hasNewContent ? .copyContent : .copyAttributes
                 items.append(
                     (object.volume, CloneItem(id.inSnapshot(target), action, object.inode)))
