@@ -40,7 +40,7 @@ struct BucketRoot: Sendable {
         }
         guard trail.count > root.count, trail[root.count].kind == .directory else {
             let remedy = fileSystem.ownKey.map {
-                "this key reaches only \($0.path.printable), which must be a bucket or contain the root"
+                "the key's directory \($0.path.printable) must be a bucket or contain the root"
             }
             throw MartletError(
                 .notFound,
