@@ -7,10 +7,14 @@ let strict: [SwiftSetting] = [
     .enableUpcomingFeature("InternalImportsByDefault"),
     .enableUpcomingFeature("MemberImportVisibility"),
     .treatAllWarnings(as: .error),
-    // Generic and small functions of one module are specialised in the others: 15 % less CPU.
     .unsafeFlags(["-cross-module-optimization"]),
 ]
 
+/// Lets other modules inline and specialize the small and the generic functions of this one.
+/// Cross-module optimization skips `package` declarations unless the module is testable. Even the
+/// comparison of two identifiers is then a dynamic call. Swift 6.3 crashes in that pass on a
+/// function with a parameter pack, so each has `@_semantics("optimize.no.crossmodule")`.
+let inlinable: [SwiftSetting] = [.unsafeFlags(["-enable-testing"])]
 /// For code without hot loops. Optimizing the commands alone would take a tenth of the build.
 let unoptimized: [SwiftSetting] = [.unsafeFlags(["-Onone"])]
 /// SwiftPM appends -g, which only a frontend option overrides.
@@ -75,7 +79,7 @@ let package = Package(
         library("CExpat"), library("CXXHash"), library("CAIO"),
 
         // Pure: value types without I/O, clock, randomness or locks.
-        module("Base", "CISAL", "CCrypto"),
+        module("Base", "CISAL", "CCrypto", settings: inlinable),
         module("Consensus", "Base"),
         module("FileTree", "Base"),
         module("MasterState", "Base", "FileTree"),
@@ -83,13 +87,13 @@ let package = Package(
         module("Replication", "Base", deque),
         module("Blocks", "Base", "CLZ4"),
         module("Store", "Base", "Blocks"),
-        module("ClientPure", "Base", "FileTree", path: "Sources/Client/Pure"),
+        module("ClientPure", "Base", "FileTree", path: "Sources/Client/Pure", settings: inlinable),
         module("Wire", "Base"),
         module("Supervisor", "Base", "FileTree", "MasterState", "Placement", "Wire", deque),
         module("S3Protocol", "Base", "CCrypto", "CISAL", "CExpat", "CXXHash"),
 
         // I/O: threads, disks, sockets, and the event loop of a server.
-        module("Platform", "Base"),
+        module("Platform", "Base", settings: inlinable),
         module("Storage", "Base", "Platform", "Store", "CAIO", log),
         module(
             "Transport", "Base", "Platform", "Wire", "CCrypto", log, nioCore, nioPosix, nioHTTP,
@@ -109,7 +113,7 @@ let package = Package(
         // The client's layers, from the bottom up, and what runs on them.
         module(
             "ClientSessions", "Base", "Platform", "Wire", "Transport", "ClientPure", log,
-            path: "Sources/Client/Session"),
+            path: "Sources/Client/Session", settings: inlinable),
         module(
             "ClientMetadata", "Base", "Platform", "FileTree", "Wire", "ClientPure",
             "ClientSessions", log, path: "Sources/Client/Metadata"),

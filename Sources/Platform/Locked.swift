@@ -11,8 +11,8 @@ import Glibc
     /// Guarded by `mutex`.
     @usableFromInline let state = UnsafeMutablePointer<State>.allocate(capacity: 1)
 
-    package init(_ initial: State) { state.initialize(to: initial) }
-    deinit {
+    @inlinable package init(_ initial: State) { state.initialize(to: initial) }
+    @inlinable deinit {
         state.deinitialize(count: 1)
         state.deallocate()
     }

@@ -37,8 +37,8 @@ extension Interval {
 /// State behind a lock. Threads can wait for the state to change.
 @usableFromInline package final class Monitor<State>: @unchecked Sendable {
     @usableFromInline let condition: Condition
-    /// Guarded by `condition`.
-    @usableFromInline var state: State
+    /// Guarded by `condition`, which also makes each access exclusive.
+    @exclusivity(unchecked) @usableFromInline var state: State
 
     package init(_ state: State, rank: LockRank = .leaf) {
         self.state = state

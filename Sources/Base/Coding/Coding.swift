@@ -42,11 +42,10 @@ package struct ByteWriter: Sendable {
     package mutating func reset() { bytes.removeAll(keepingCapacity: true) }
 
     /// Writes an integer, little endian.
-    @inlinable package mutating func write<Value: FixedWidthInteger>(_ value: Value) {
+    package mutating func write<Value: FixedWidthInteger>(_ value: Value) {
         withUnsafeBytes(of: value.littleEndian) { appendRaw($0) }
     }
-    // Generic package code is not specialised in other modules, `@inlinable` or not: the usual
-    // widths are written and read 10 times faster by functions of their own.
+    // Unoptimized modules specialize nothing, so the usual widths have functions of their own.
     package mutating func write(_ value: UInt8) { bytes.append(value) }
     package mutating func write(_ value: UInt16) { append(integer: value) }
     package mutating func write(_ value: UInt32) { append(integer: value) }
@@ -78,7 +77,7 @@ package struct ByteWriter: Sendable {
         append(integer: value.rawValue)
     }
     /// Writes the integer of a name.
-    @inlinable package mutating func write(_ value: some Identifier) { write(value.rawValue) }
+    package mutating func write(_ value: some Identifier) { write(value.rawValue) }
     /// Writes 0 or 1 as one byte.
     package mutating func write(_ value: Bool) { write(value ? 1 as UInt8 : 0) }
     /// Writes both halves of a cell's name.
@@ -98,10 +97,8 @@ package struct ByteWriter: Sendable {
     package mutating func append(_ raw: [UInt8]) { bytes.append(contentsOf: raw) }
     /// Writes bytes as they are, without a length.
     package mutating func append(_ raw: ArraySlice<UInt8>) { bytes.append(contentsOf: raw) }
-    // Generic code of another module is not specialised unless it is inlinable: it would cost a
-    // dynamic call for each byte.
     /// Writes bytes as they are, without a length.
-    @inlinable package mutating func append(_ raw: some Collection<UInt8>) { append(Array(raw)) }
+    package mutating func append(_ raw: some Collection<UInt8>) { append(Array(raw)) }
     /// Writes a length (32 bit) and bytes.
     package mutating func writeBytes(_ value: [UInt8]) { writeBytes(value[...]) }
     /// Writes a length (32 bit) and bytes.
@@ -110,7 +107,7 @@ package struct ByteWriter: Sendable {
         append(value)
     }
     /// Writes a length (32 bit) and bytes.
-    @inlinable package mutating func writeBytes(_ value: some Collection<UInt8>) {
+    package mutating func writeBytes(_ value: some Collection<UInt8>) {
         writeBytes(Array(value))
     }
     /// Writes a length (32 bit) and the UTF-8 of a text.
@@ -153,9 +150,9 @@ package struct ByteWriter: Sendable {
 
 /// Takes values from bytes, front to back.
 package struct ByteReader {
-    @usableFromInline let bytes: ArraySlice<UInt8>
+    let bytes: ArraySlice<UInt8>
     /// Index of the next byte in the array below `bytes`.
-    @usableFromInline var position: Int
+    var position: Int
 
     /// Reads a slice from its front.
     package init(_ bytes: ArraySlice<UInt8>) {
@@ -166,10 +163,10 @@ package struct ByteReader {
     package init(_ bytes: [UInt8]) { self.init(bytes[...]) }
 
     /// How many bytes are left.
-    @inlinable package var remaining: Int { bytes.endIndex - position }
+    package var remaining: Int { bytes.endIndex - position }
 
     /// Reads an integer, little endian.
-    @inlinable package mutating func read<Value: FixedWidthInteger>(
+    package mutating func read<Value: FixedWidthInteger>(
         _ type: Value.Type = Value.self
     ) throws(DecodeError) -> Value { try take(integer: type) }
     package mutating func read(_ type: UInt8.Type = UInt8.self) throws(DecodeError) -> UInt8 {
@@ -222,7 +219,7 @@ package struct ByteReader {
             }
         }
     }
-    @inlinable mutating func take<Value: FixedWidthInteger>(
+    mutating func take<Value: FixedWidthInteger>(
         integer type: Value.Type
     ) throws(DecodeError) -> Value {
         let size = MemoryLayout<Value>.size
@@ -240,7 +237,7 @@ package struct ByteReader {
         Value(rawValue: try take(integer: UInt64.self))
     }
     /// Reads a name.
-    @inlinable package mutating func read<Value: Identifier>(
+    package mutating func read<Value: Identifier>(
         _ type: Value.Type = Value.self
     ) throws(DecodeError) -> Value { Value(rawValue: try read(Value.RawValue.self)) }
     /// Reads one byte that must be 0 or 1.

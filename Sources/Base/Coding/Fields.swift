@@ -179,12 +179,14 @@ package struct Fields<Owner>: Sendable {
     fileprivate let read: @Sendable (inout ByteReader) throws(DecodeError) -> Owner
 
     /// The fields of a type that has no row of its own in FORMATS.md.
+    @_semantics("optimize.no.crossmodule")
     package init<each Value>(
         _ make: @escaping @Sendable (repeat each Value) -> Owner,
         _ fields: repeat Field<Owner, each Value>
     ) { self.init("", make, repeat each fields) }
 
     /// `make` gets the values in the same order.
+    @_semantics("optimize.no.crossmodule")
     package init<each Value>(
         _ name: String, _ make: @escaping @Sendable (repeat each Value) -> Owner,
         _ fields: repeat Field<Owner, each Value>

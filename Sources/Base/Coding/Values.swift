@@ -1,14 +1,16 @@
 // The coding of plain values, and `put` and `get`, which code one case of an enumeration.
 //
-// These calls are not specialized across modules. Messages that accompany every read, write or
-// change of a name are therefore coded by hand.
+// `put` is not specialized across modules. Messages that accompany every read, write or change of a
+// name are therefore coded by hand.
 
 extension ByteWriter {
     /// Writes the values in order.
+    @_semantics("optimize.no.crossmodule")
     package mutating func put<each Value: Coded>(_ values: repeat each Value) {
         repeat (each values).encode(into: &self)
     }
     /// Writes the tag of a case, followed by its values.
+    @_semantics("optimize.no.crossmodule")
     package mutating func put<each Value: Coded>(tag: UInt8, _ values: repeat each Value) {
         write(tag)
         repeat (each values).encode(into: &self)

@@ -57,7 +57,7 @@ package struct SetReport: Hashable, Coded {
         writer.write(set.rawValue)
         writer.write(disk.rawValue)
         writer.write(epoch.rawValue)
-        writer.write(disks: members)
+        members.encode(into: &writer)
         writer.write(prepared.rawValue)
         writer.write(hasRot)
         writer.write(isServing)
@@ -65,7 +65,7 @@ package struct SetReport: Hashable, Coded {
         writer.write(chunks)
         writer.write(learner != nil)
         learner?.encode(into: &writer)
-        writer.write(disks: silent)
+        silent.encode(into: &writer)
         writer.write(UInt32(slow.count))
         for member in slow { member.encode(into: &writer) }
         writer.write(lacksRecords)
@@ -75,37 +75,19 @@ package struct SetReport: Hashable, Coded {
         set = SetID(rawValue: try reader.read())
         disk = DiskID(rawValue: try reader.read())
         epoch = Epoch(rawValue: try reader.read())
-        members = try reader.readDisks()
+        members = try reader.get(atMost: Limits.members)
         prepared = RecordNumber(rawValue: try reader.read())
         hasRot = try reader.readBool()
         isServing = try reader.readBool()
         stored = try reader.read()
         chunks = try reader.read()
         learner = try reader.readBool() ? try LearnerProgress(from: &reader) : nil
-        silent = try reader.readDisks()
+        silent = try reader.get(atMost: Limits.members)
         slow = []
         for _ in 0..<(try reader.readCount(bound: Limits.members + 1)) {
             slow.append(try SlowMember(from: &reader))
         }
         lacksRecords = try reader.readBool()
-    }
-}
-
-// `writeList` and `readList` are not specialized outside Base.
-extension ByteWriter {
-    fileprivate mutating func write(disks: [DiskID]) {
-        write(UInt32(disks.count))
-        for disk in disks { write(disk.rawValue) }
-    }
-}
-extension ByteReader {
-    fileprivate mutating func readDisks() throws(DecodeError) -> [DiskID] {
-        let count = try readCount(bound: Limits.members)
-        guard count > 0 else { return [] }
-        var disks: [DiskID] = []
-        disks.reserveCapacity(count)
-        for _ in 0..<count { disks.append(DiskID(rawValue: try read())) }
-        return disks
     }
 }
 

@@ -20,8 +20,6 @@ package protocol KnownNames {
 
 extension KnownNames {
     /// Looks up a name. Returns nil for a subdirectory whose attributes only the masters know.
-    /// This is a hot path, and callers in other modules cannot specialize it themselves.
-    @specialized(where Self == DelegatedTree)
     package mutating func lookup(
         _ parent: InodeID, _ name: [UInt8], now: Instant
     ) -> Result<Attributes, FileError>? {
