@@ -133,6 +133,21 @@ extension Cell {
         cell.expectEqualTwins()
     }
 
+    @Test("A read-only key locks files, but not the directory of an exclusive mount")
+    func readerLocks() {
+        func lock(_ inode: InodeID) -> Change {
+            .lock(FileLock(inode: inode, flavour: .posix, owner: 1))
+        }
+        var cell = Cell.withKeys()
+        let (file, keeper) = (cell.create("file", in: .root), cell.session)
+        cell.enter(ClientKey(id: 5, name: "reader", isReadOnly: true, squashesRoot: false))
+        cell.succeeds(lock(file))
+        cell.fails(.isDirectory, lock(.root))
+        (cell.session, cell.keyID) = (keeper, 0)
+        cell.enter(ClientKey(id: 6, name: "writer", squashesRoot: false))
+        cell.succeeds(lock(.root))
+    }
+
     @Test("A token opens one session and no file, and does not come back with a dump")
     func token() {
         var cell = Cell.withKeys()

@@ -64,6 +64,10 @@ extension FileTree {
             break
         }
         guard touched.allSatisfy({ reaches($0, with: key, by: session) }) else { throw .stale }
+        // The lock of a directory would let a reader keep exclusive mounts away (K44).
+        if !writes, case .lock(let request, _) = change, home(of: request.inode) == request.inode {
+            throw .isDirectory
+        }
         return key.squashesRoot ? try withoutRoot(change) : change
     }
 
