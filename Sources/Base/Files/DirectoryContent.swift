@@ -47,6 +47,8 @@ package struct ExtendedAttribute: Hashable, Sendable {
     /// The name of the attribute that describes an S3 object, and the first bytes of its value.
     package static let object = Array("user.martlet.s3".utf8)
     package static let (objectTag, rewrittenObjectTag): (UInt8, UInt8) = (2, 6)
+    /// The names of an S3 bucket's public policy and lifecycle rules begin with this.
+    package static let bucketRulePrefix = Array("security.martlet.s3.".utf8)
 
     /// Both fields at once.
     package init(name: [UInt8], value: [UInt8]) {

@@ -13,7 +13,8 @@ enum BucketDocument: String {
     /// open or remove objects (G16).
     var needsRoot: Bool { self == .policy || self == .lifecycle }
     var attribute: [UInt8] {
-        Array("\(needsRoot ? "security" : "user").martlet.s3.\(rawValue)".utf8)
+        let prefix = needsRoot ? ExtendedAttribute.bucketRulePrefix : Array("user.martlet.s3.".utf8)
+        return prefix + rawValue.utf8
     }
 }
 

@@ -14,8 +14,6 @@ package struct TreeRestore {
     /// those that a claim allows beyond the limit.
     private static let spareSnapshots = 3
     private static let safetyPrefix = "before-restore-"
-    /// The extended attributes with the public policy and the lifecycle rules of an S3 bucket.
-    private static let bucketRulePrefix = Array("security.martlet.s3.".utf8)
 
     private let service: VolumeService
     private let volume: VolumeStatus
@@ -126,7 +124,9 @@ package struct TreeRestore {
     /// Older rules could open the bucket again, or expire the restored objects.
     private func withPresentRules(_ image: InodeImage, of directory: InodeID) throws -> InodeImage?
     {
-        func isRule(_ name: [UInt8]) -> Bool { name.starts(with: Self.bucketRulePrefix) }
+        func isRule(_ name: [UInt8]) -> Bool {
+            name.starts(with: ExtendedAttribute.bucketRulePrefix)
+        }
         let files = service.fileSystem
         let present = try files.extendedAttributes(directory).filter(isRule).map {
             ExtendedAttribute(name: $0, value: try files.extendedAttribute(directory, $0))
