@@ -131,6 +131,7 @@ def main() -> int:
     parser = make_parser(table)
     options = parser.parse_args()
     if options.status:
+        signal.signal(signal.SIGPIPE, signal.SIG_DFL)
         return 0 if print_status(table, records) else 1
     plan: Plan
     if options.all:
