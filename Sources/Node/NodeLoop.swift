@@ -185,7 +185,7 @@ package final class NodeLoop: LinkOwner, @unchecked Sendable {
         HostResolver.system.prefetch(configuration.masters.map(\.address))
         let own = Self.peer(configuration.identity)
         for master in configuration.masters where Peer.master(master.id) != own {
-            route(.master(master.id)).move(to: master.address)
+            route(.master(master.id)).configure(master.address)
         }
     }
 

@@ -13,6 +13,8 @@
 //  2. If the peer's address is known, frames are sent on outbound connections. Otherwise they are
 //     sent on a connection that the peer opened.
 //  3. A connection is closed when more than `Limits.unsentBytes` wait for it (S10).
+//  4. The configured address of a master remains the last way to it. A master that once advertised
+//     a wrong address could otherwise never correct it.
 
 import Base
 import NIOCore
@@ -44,6 +46,8 @@ private struct Lane {
 final class PeerRoute {
     let peer: Peer
     private(set) var address: PeerAddress?
+    /// The network address from the command line, without a socket.
+    private var configured: PeerAddress?
     private let dial: (Way, LaneName) -> Link
     private var lanes = [Lane](repeating: Lane(), count: LaneName.allCases.count)
     private(set) var inbound: [Link] = []
@@ -53,6 +57,14 @@ final class PeerRoute {
     init(peer: Peer, dial: @escaping (Way, LaneName) -> Link) {
         self.peer = peer
         self.dial = dial
+    }
+
+    /// Sets the address that the command line gives for the peer.
+    func configure(_ address: PeerAddress) {
+        if !address.network.isEmpty {
+            configured = PeerAddress(network: address.network, socket: "", machine: "")
+        }
+        move(to: address)
     }
 
     /// Changes the peer's address.
@@ -115,10 +127,15 @@ final class PeerRoute {
         let index = name.rawValue
         guard let address, link.peer == nil, lanes[index].link === link else { return false }
         let next = lanes[index].way.map { $0.next(after: error, to: address) } ?? Way(to: address)
-        guard let next else { return false }
+        guard let next = next ?? fallback(after: lanes[index].way) else { return false }
         lanes[index].way = next
         lanes[index].link = dial(next, name)
         return true
+    }
+    private func fallback(after way: Way?) -> Way? {
+        guard let configured, configured.network != address?.network, way?.address != configured
+        else { return nil }
+        return Way(to: configured)
     }
     /// Removes a closed link. Returns true if it was the peer's last open connection.
     func closed(_ link: Link, lane name: LaneName?) -> Bool {

@@ -32,7 +32,8 @@ final class Journal: Sendable {
 }
 
 /// Requests: head [1] is answered when its payload is durable; [2, master] is sent on to a master
-/// as a paxos frame; [3] halts; [4] is never answered; [5] is answered after two oversized frames.
+/// as a paxos frame; [3] halts; [4] is never answered; [5] is answered after two oversized frames;
+/// [6, master, address…] moves a master.
 struct ToyCore: NodeCore {
     static let oversizedFrames = [
         Frame(kind: .readReply, head: Array(repeating: 0, count: Limits.frameHead + 1)),
@@ -95,6 +96,11 @@ struct ToyCore: NodeCore {
             effects.append(.send(client, reply))
         case 5:
             effects += (Self.oversizedFrames + [frame]).map { .send(client, $0) }
+        case 6:
+            let master = Peer.master(MasterID(rawValue: UInt16(frame.head[1])))
+            let network = String(decoding: frame.head.dropFirst(2), as: UTF8.self)
+            effects.append(.address(master, PeerAddress(network: network, socket: "", machine: "")))
+            effects.append(.send(client, frame))
         default:
             break
         }

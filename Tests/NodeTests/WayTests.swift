@@ -22,9 +22,12 @@ struct WayTests {
         Dialer(identity: PeerIdentity(cell: cell, role: .client, node: 1), keys: KeyRing(key))
     }
     private func pass(_ value: UInt8, to master: UInt8, by node: ToyNode) throws {
+        try request([2, master, value], of: node)
+    }
+    private func request(_ head: [UInt8], of node: ToyNode) throws {
         let client = client()
         defer { client.shutDown() }
-        let frame = Frame(kind: .metadataRequest, head: [2, master, value])
+        let frame = Frame(kind: .metadataRequest, head: head)
         _ = try client.connect(to: node.address).call(frame, timeout: .seconds(10))
     }
 
@@ -51,6 +54,21 @@ struct WayTests {
     }
     private func socketName() -> String {
         "/tmp/martlet-\(getpid())-\(UInt32.random(in: 0...UInt32.max)).socket"
+    }
+
+    @Test("A master that advertises a wrong address is reached at the configured one")
+    func wrongAddress() throws {
+        let (second, other) = (try ToyNode(master(2)), try ToyNode(master(3)))
+        defer { for node in [second, other] { node.stop() } }
+        let there = MasterMember(id: MasterID(rawValue: 2), address: second.address)
+        let first = try ToyNode(master(1), masters: [there])
+        defer { first.stop() }
+        try request([6, 2] + other.address.network.utf8, of: first)
+        try pass(7, to: 2, by: first)
+        #expect(
+            second.journal.saw {
+                if case .frame(.master, let frame) = $0 { frame.head == [7] } else { false }
+            })
     }
 
     @Test("A process that the masters refuse for its key or cell gives up")
