@@ -62,7 +62,9 @@ struct HealthText {
         case .diskNearlyFull: return "\(who) \(Limits.nearlyFullPercent) % full or more"
         case .writesFail:
             return "\(who) full: writes to files with a replica there fail (ENOSPC)"
-        case .noPlace: return "new data cannot be placed: \(finding.count) disks accept it"
+        case .noPlace:
+            let disks = finding.count == 1 ? "1 disk accepts" : "\(finding.count) disks accept"
+            return "new data cannot be placed: \(disks) it"
         case .tooFewPlaces:
             return
                 "only \(finding.count) servers accept new data, so it gets fewer than "
