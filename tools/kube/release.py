@@ -75,8 +75,20 @@ def values() -> None:
         ("root", cell, "s3.root=buckets"),
     ]:
         expect_failure(cause, lambda: render(*settings))  # noqa: B023
-    expect_failure("created with 3 masters", lambda: upgrade("cell.masters.replicas=5"))
-    expect_failure("would stop", lambda: upgrade("cell.enabled=false", "masters={a}"))
+    claim("data")
+    for cause, *settings in [
+        ("replicas must stay 3", "cell.masters.replicas=5"),
+        ("would stop", "cell.enabled=false", "masters={a}"),
+        ("must stay csi.martlet", "driverName=other.martlet"),
+        ("must stay /kubernetes", "root=/other"),
+        ("size must stay", "cell.chunkservers.size=7Gi"),
+        ("storageClass must stay", "cell.masters.storageClass=other"),
+        ("set clusterDomain=cluster.local", "clusterDomain=other.test"),
+    ]:
+        expect_failure(cause, lambda: upgrade(*settings))  # noqa: B023
+    # A later rollback must not return to the revision that the hook has refused.
+    upgrade()
+    await_release()
     for text, *settings in [
         ("kubernetes.io/os: linux", "enabled=true", "node.nodeSelector=null"),
         ("team: a", "cell.masters.podLabels.team=a"),
@@ -291,7 +303,7 @@ def reinstallation() -> None:
     wait("all pods of the release end", lambda: not api.items("pods", NAMESPACE, others))
     for masters in 1, 5:
         settings = f"--set=cell.enabled=true,cell.masters.replicas={masters}"
-        expect_failure("created with 3 masters", lambda: helm("install", settings))  # noqa: B023
+        expect_failure("replicas must stay 3", lambda: helm("install", settings))  # noqa: B023
         run("helm", "uninstall", "martlet", f"--namespace={NAMESPACE}")
     api.delete("secrets", "martlet-node-key", NAMESPACE)
     install()

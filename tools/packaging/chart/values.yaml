@@ -4,8 +4,9 @@
 masters: []
 # The directory in the cell that has the volumes. Each installation needs its own.
 root: /kubernetes
-# The name of the CSI driver. Existing volumes refer to it.
+# The name of the CSI driver. It cannot change while volumes refer to it.
 driverName: csi.martlet
+# The DNS domain of the cluster.
 clusterDomain: cluster.local
 # File, ReadWriteOnceWithFSType or None. With None, a pod's fsGroup changes no file.
 fsGroupPolicy: File

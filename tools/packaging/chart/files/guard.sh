@@ -1,6 +1,14 @@
 #!/bin/sh
 # Follows api.sh. Refuses values that would cost the cell its quorum, its key or replicas.
-# It goes by the servers' claims, because they outlive a release.
+domain=$(grep -oP '^search .*? svc\.\K\S+' /etc/resolv.conf) || domain=${CLUSTER_DOMAIN:?}
+if [ "$domain" != "$CLUSTER_DOMAIN" ]; then
+    # A name server can have further domains. curl exits with 6 for an unknown host.
+    curl -s --max-time 30 -o /dev/null "https://kubernetes.default.svc.$CLUSTER_DOMAIN" ||
+        [ $? != 6 ] ||
+        fail "the servers would not find each other in $CLUSTER_DOMAIN: set clusterDomain=$domain"
+fi
+
+# The servers' claims outlive a release, so they describe the cell.
 request persistentvolumeclaims 200 || fail "the namespace does not exist"
 cp reply claims
 
@@ -16,7 +24,7 @@ if [ "$last" -gt 0 ]; then
     # The number of masters is odd, so the claim of the last one may be missing.
     founders=$((last / 2 * 2 + 1))
     [ "${MASTERS:?}" = $founders ] ||
-        fail "cell.masters.replicas cannot change: the cell was created with $founders masters"
+        fail "cell.masters.replicas must stay $founders: the cell was created with that number"
     load "${CELL_SECRET:?}" cell.key || refuse_new_key "the masters' claims exist"
 fi
 
@@ -28,7 +36,7 @@ for number in $(claimed chunkserver); do
         fail "$refusal, and the cell cannot say whether that server still has data." \
             "Set the value to $number or more."
     ! grep -qP "\"name\" *: *\"$name\"" servers ||
-        fail "$refusal, which is still part of the cell. First run" \
+        fail "$refusal, which is still part of the cell. Keep the value at $number or more, or run" \
             "'martlet chunkserver drain $name' and 'martlet chunkserver remove $name'."
 done
 echo "the values fit the cell"

@@ -34,6 +34,9 @@ metadata:
   {{- include "martlet.metadata" $component | nindent 2 }}
   annotations:
     martlet/masters: {{ int $cell.masters.replicas | quote }}
+    {{- /* Kubernetes would report a size of 1024Mi as 1Gi. */}}
+    martlet/size: {{ $values.size | quote }}
+    martlet/storageClass: {{ $values.storageClass | quote }}
 spec:
   serviceName: {{ $name }}-{{ $role }}
   replicas: {{ int $values.replicas }}

@@ -65,6 +65,7 @@ spec:
           env:
             - {name: MARTLET_CELL, value: {{ include "martlet.masters" . | quote }}}
             - {name: NAME, value: {{ include "martlet.name" . }}}
+            - {name: CLUSTER_DOMAIN, value: {{ .Values.clusterDomain | quote }}}
             - {name: CELL_SECRET, value: {{ $secret | quote }}}
             - {name: MASTERS, value: {{ int .Values.cell.masters.replicas | quote }}}
             - {name: CHUNKSERVERS, value: {{ int .Values.cell.chunkservers.replicas | quote }}}

@@ -2,7 +2,10 @@
 {{- $directory := printf "%s/plugins/%s" $node.kubeletDirectory .Values.driverName -}}
 apiVersion: apps/v1
 kind: DaemonSet
-metadata: {{- include "martlet.metadata" (list . "plugin") | nindent 2 }}
+metadata:
+  {{- include "martlet.metadata" (list . "plugin") | nindent 2 }}
+  annotations:
+    martlet/root: {{ .Values.root | quote }}
 spec:
   selector:
     matchLabels: {{- include "martlet.selector" (list . "plugin") | nindent 6 }}

@@ -34,6 +34,25 @@
 {{- end -}}
 {{- end -}}
 
+{{- with lookup "apps/v1" "DaemonSet" .Release.Namespace (printf "%s-plugin" (include "martlet.name" .)) -}}
+{{- $driver := (first .spec.template.spec.containers).args | join " " | regexFind "--name=[^ ]+" | trimPrefix "--name=" -}}
+{{- if and $driver (ne $driver $.Values.driverName) -}}
+{{- range (lookup "v1" "PersistentVolume" "" "").items -}}
+{{- if eq (dig "spec" "csi" "driver" "" .) $driver -}}
+{{- fail (printf "driverName must stay %s: the PersistentVolume %s refers to it" $driver .metadata.name) -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+{{- $root := dig "metadata" "annotations" "martlet/root" $.Values.root . -}}
+{{- if and (ne $root $.Values.root) (or $cell.enabled $.Values.keys.cellSecret) -}}
+{{- range rest $secrets -}}
+{{- if lookup "v1" "Secret" $.Release.Namespace . -}}
+{{- fail (printf "root must stay %s: the key in the Secret %s is for the volumes there. Install a second release for another directory" $root .) -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+
 {{- $running := lookup "apps/v1" "StatefulSet" .Release.Namespace (printf "%s-master" (include "martlet.name" .)) -}}
 {{- if and $running (not $cell.enabled) -}}
 {{- fail "cell.enabled=false would stop the release's cell. If that is intended, first delete its StatefulSets" -}}
@@ -51,11 +70,18 @@
 {{- if or $isOwn (and $existing (eq $existing.provisioner $.Values.driverName)) -}}
 {{- fail (printf "the cell cannot store its data in itself: set cell.%s.storageClass to a class of local or block storage" $role) -}}
 {{- end -}}
+{{- $servers := lookup "apps/v1" "StatefulSet" $.Release.Namespace (printf "%s-%s" (include "martlet.name" $) (trimSuffix "s" $role)) -}}
+{{- range $field, $value := pick (get $cell $role) "size" "storageClass" -}}
+{{- $installed := dig "metadata" "annotations" (printf "martlet/%s" $field) (toString $value) $servers -}}
+{{- if ne $installed (toString $value) -}}
+{{- fail (printf "cell.%s.%s must stay %q: Kubernetes cannot change the claims of a StatefulSet. To enlarge a disk, expand its claim and delete its pod" $role $field $installed) -}}
+{{- end -}}
+{{- end -}}
 {{- end -}}
 
 {{- $count := int $cell.masters.replicas -}}
 {{- $founders := dig "metadata" "annotations" "martlet/masters" (toString $count) $running -}}
 {{- if ne $founders (toString $count) -}}
-{{- fail (printf "cell.masters.replicas cannot change: the cell was created with %s masters" $founders) -}}
+{{- fail (printf "cell.masters.replicas must stay %s: the cell was created with that number" $founders) -}}
 {{- end -}}
 {{- end -}}
