@@ -288,7 +288,8 @@ final class AccidentsScenario: StoryScenario, Scenario, @unchecked Sendable {
     }
 
     private func replaceFiles() {
-        wait(.seconds(14))
+        // Until then, a new leader keeps removed files for the sessions that predate it (K13).
+        wait(Limits.sessionTerm)
         perform(writer) { [self] program in
             for number in Self.numbers {
                 try save(content(number, version + 1), as: 99)
