@@ -12,6 +12,7 @@
 //  stale-tail     a gap in a file reads as zeros, even after a writer crashed (K21)
 //  cache-age      an open file shows another client's write within a second (K2)
 //  write-order    buffered writes do not overwrite what a later open or truncation wrote (K20)
+//  set-time       an mtime that was set outlasts the commit of earlier writes (K45)
 //  replaced       opening a file that is being replaced gives one whole version (K13)
 //  errors         no other call fails
 //  liveness       writes finish although the client cannot reach one chunk server (C22)
@@ -21,6 +22,7 @@ import Client
 import ClientData
 import ClientSessions
 import Node
+import Platform
 import Store
 import Wire
 
@@ -61,7 +63,9 @@ final class PromisesScenario: StoryScenario, Scenario, @unchecked Sendable {
         case .faults: writeUnderFaults()
         case .staleTail: lengthenAfterCrash()
         case .openFile: watchOpenFile()
-        case .twoWriters: overwriteBufferedWrite()
+        case .twoWriters:
+            overwriteBufferedWrite()
+            setTimesDuringCommits()
         case .replace: openWhileReplaced()
         case .brokenLink: writeAroundBrokenLink()
         }
@@ -87,6 +91,33 @@ final class PromisesScenario: StoryScenario, Scenario, @unchecked Sendable {
                 expect(
                     found == Program.content(number), check,
                     "file \(number) has \(found?.count ?? -1) bytes")
+            }
+        }
+    }
+
+    /// Dates closed files as `cp -p` does, while a second thread commits their writes.
+    private func setTimesDuringCommits() {
+        perform(writer) { [self] program in
+            let home = try program.makeDirectory(chainStart, in: .root)
+            let time = Timestamp.zero + .seconds(1)
+            var window = 1
+            for number in 0..<60 {
+                try program.put(number, [1], in: home)
+                let file = try program.files.lookup(home, Program.name(number)).inode
+                let (start, delay) = (world.now, Interval(nanoseconds: Int64(random.below(window))))
+                let results = inParallel([true, false], threads: 2) { isSync in
+                    Result {
+                        if isSync { return try program.files.syncAll() }
+                        program.sleep(delay)
+                        var changes = AttributeChanges()
+                        changes.modified = .at(time)
+                        _ = try program.files.setAttributes(file, changes, size: nil)
+                    }
+                }
+                for result in results { try result.get() }
+                window = Int((world.now - start).nanoseconds)
+                let found = try program.files.attributes(file).modified
+                expect(found == time, "set-time", "file \(number) has the mtime \(found)")
             }
         }
     }

@@ -153,4 +153,8 @@ package final class OpenInode: Sendable {
         }
     }
     package func endExtend() { state.update { $0.writes.endExtend() } }
+    /// Waits until no commit is in progress, and returns the number of commits so far.
+    package func awaitCommits(_ deadline: Deadline) throws(FileError) -> Int {
+        try state.wait(deadline) { $0.writes.finishedCommits }
+    }
 }

@@ -19,6 +19,7 @@ package struct WriteState {
     private(set) var isEmptied = false
     /// The last size and mtime that were sent to the masters.
     private var lastEnd: FileEnd?
+    private var commits = 0
     /// An mtime that was set into the future, and that a write has replaced.
     private(set) var replacedTime: Timestamp?
     /// The number of errors that some handle has reported. A new handle reports the rest (K6).
@@ -31,6 +32,8 @@ package struct WriteState {
     private var isListed = false
 
     var hasCommitted: Bool { lastEnd != nil }
+    /// The number of commits; nil while one is in progress.
+    var finishedCommits: Int? { isExtending ? nil : commits }
     var isSparse: Bool { tail.isSparse || isPunched }
 
     /// Whether the replica set can recover the file's end, and the mtime is that of the last write.
@@ -47,7 +50,7 @@ package struct WriteState {
         tail.note(range, known: size)
     }
     mutating func noteCompression(_ probe: CompressionProbe) { self.probe = probe }
-    mutating func noteCommit(_ end: FileEnd) { lastEnd = end }
+    mutating func noteCommit(_ end: FileEnd) { (lastEnd, commits) = (end, commits + 1) }
     mutating func noteTruncation() { tail = FileTail() }
     mutating func noteLoss() { (tail, tailCheckedAt) = (FileTail(), nil) }
     package mutating func noteTailChecked(at time: Instant) { tailCheckedAt = time }

@@ -275,27 +275,44 @@ extension FileSystem {
         if case .at? = changes.modified { try recalls.releaseFile(inode, deadline) }
         if changes.accessed != nil { accesses.forget(inode) }
         if changes != AttributeChanges() {
-            let change = Change.setAttributes(inode, changes)
             attributes = try table.keeping(inode) { () throws(FileError) -> Attributes in
-                guard case .entry(let changed) = try namespace.change(change, deadline) else {
-                    throw .io
+                guard changes.modified != nil, let node = table.node(inode) else {
+                    return try apply(changes, to: inode, deadline)
                 }
-                guard let node = table.node(inode) else { return changed }
-                let isDelegated = grants.holds(.delegation, on: inode)
-                return node.state.update { state in
-                    // The leader may have missed the open of a reader, and with it another client's
-                    // write that this change hides. A reader thus takes its change for another's.
-                    state.adopt(changed, own: isDelegated || state.isWritable ? 0 : nil)
-                    if changes.modified != nil {
-                        state.buffer.date(changed.modified)
-                        state.writes.noteTime(isExplicit: true)
-                    }
-                    return state.shown
-                }
+                // Write-back may commit the time of an earlier write during the change (K45). It
+                // cannot be locked out, because the change may wait for a recall that needs it.
+                let commits = try node.awaitCommits(deadline)
+                let changed = try apply(changes, to: inode, deadline)
+                guard try node.awaitCommits(deadline) != commits else { return changed }
+                var time = AttributeChanges()
+                time.modified = changes.modified
+                return try apply(time, to: inode, deadline)
             }
         }
         if let attributes { return attributes }
         return try self.attributes(inode, cancellation)
+    }
+
+    /// After a change of the mtime, all further commits of the buffered writes carry that time.
+    private func apply(_ changes: AttributeChanges, to inode: InodeID, _ deadline: Deadline)
+        throws(FileError) -> Attributes
+    {
+        guard
+            case .entry(let changed) = try namespace.change(
+                .setAttributes(inode, changes), deadline)
+        else { throw .io }
+        guard let node = table.node(inode) else { return changed }
+        let isDelegated = grants.holds(.delegation, on: inode)
+        return node.state.update { state in
+            // The leader may have missed the open of a reader, and with it another client's write
+            // that this change hides. A reader thus takes its change for another's.
+            state.adopt(changed, own: isDelegated || state.isWritable ? 0 : nil)
+            if changes.modified != nil {
+                state.buffer.date(changed.modified)
+                state.writes.noteTime(isExplicit: true)
+            }
+            return state.shown
+        }
     }
 
     /// Clears set-uid and set-gid when an unprivileged user writes or truncates a file and the
