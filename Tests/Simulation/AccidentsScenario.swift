@@ -288,7 +288,7 @@ final class AccidentsScenario: StoryScenario, Scenario, @unchecked Sendable {
     }
 
     private func replaceFiles() {
-        // Until then, a new leader keeps removed files for the sessions that predate it (K13).
+        // For one session term, a new leader keeps removed files for all older sessions (K13).
         wait(Limits.sessionTerm)
         perform(writer) { [self] program in
             for number in Self.numbers {

@@ -95,7 +95,7 @@ final class PromisesScenario: StoryScenario, Scenario, @unchecked Sendable {
         }
     }
 
-    /// Dates closed files as `cp -p` does, while a second thread commits their writes.
+    /// Sets the mtimes of closed files, while a second thread commits their writes.
     private func setTimesDuringCommits() {
         perform(writer) { [self] program in
             let home = try program.makeDirectory(chainStart, in: .root)

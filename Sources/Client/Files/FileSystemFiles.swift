@@ -279,8 +279,8 @@ extension FileSystem {
                 guard changes.modified != nil, let node = table.node(inode) else {
                     return try apply(changes, to: inode, deadline)
                 }
-                // Write-back may commit the time of an earlier write during the change (K45). It
-                // cannot be locked out, because the change may wait for a recall that needs it.
+                // Write-back may commit the mtime of an earlier write during the change (K45).
+                // A lock could deadlock: the change may wait for a recall, which needs a commit.
                 let commits = try node.awaitCommits(deadline)
                 let changed = try apply(changes, to: inode, deadline)
                 guard try node.awaitCommits(deadline) != commits else { return changed }
