@@ -10,6 +10,12 @@ import Testing
         }
     }
 
+    private func load(through event: String, _ count: Int) throws {
+        try Cell.with(mounted: false) { cell in
+            print(try cell.check("loads.load", event, "\(count)", limit: 3_000).output)
+        }
+    }
+
     @Test("Descriptors, locks and mappings survive a restart; a refused one changes nothing")
     func restart() throws { try check("restart", "idmap", "refusals", "exclusive") }
 
@@ -23,14 +29,16 @@ import Testing
     @Test("A successor inherits the keys and the masters", .enabled(if: Scenario.isFull))
     func inheritance() throws { try check("inheritance") }
 
-    @Test("Programs get right results through restarts and kills")
-    func load() throws {
+    @Test("Programs get right results through restarts")
+    func restartsUnderLoad() throws { try load(through: "restart", Scenario.isFull ? 100 : 3) }
+
+    @Test("Programs get right results through kills")
+    func killsUnderLoad() throws { try load(through: "kill", Scenario.isFull ? 100 : 2) }
+
+    @Test("Ten thousand locked files survive restarts and kills", .enabled(if: Scenario.isFull))
+    func manyFiles() throws {
         try Cell.with(mounted: false) { cell in
-            for (event, count) in [("restart", 3), ("kill", 2)] {
-                let times = "\(Scenario.isFull ? 100 : count)"
-                print(try cell.check("loads.load", event, times, limit: 3_000).output)
-            }
-            if Scenario.isFull { print(try cell.check("loads.many", "10000", limit: 3_000).output) }
+            print(try cell.check("loads.many", "10000", limit: 3_000).output)
         }
     }
 }
