@@ -210,6 +210,8 @@ def table(tree: Tree) -> list[Stage]:
             needs=(machine.fuse,),
             installs=(LINTERS, S3_CLIENTS, "unpack_prometheus"),
         ),
+        # The simulator's short build precedes those of other trees, so its seeds run meanwhile.
+        Stage("seeds", "the whole range of simulator seeds", tuple(at_full_length(is_seed))),
         Stage(
             "scenarios",
             "every fault scenario with real processes",
@@ -251,7 +253,6 @@ def table(tree: Tree) -> list[Stage]:
             installs=("install_packages zlib1g-dev binutils libseccomp2",),
         ),
         Stage("library", "MartletKit from another package", tuple(library())),
-        Stage("seeds", "the whole range of simulator seeds", tuple(at_full_length(is_seed))),
         Stage(
             "mutants",
             "every patch of Tests/Mutants is caught",
