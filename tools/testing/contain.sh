@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# contain.sh [--namespaces] COMMAND...: runs a job of the runner, and then kills the processes that
-# it has left, such as the compilers of an interrupted build. Servers leave the job's session, so
-# --namespaces gives the job mount and network namespaces, and finds them there.
+# contain.sh [--namespaces | --build] COMMAND...: runs a job of the runner, and then kills the
+# processes that it has left. Servers leave the job's session, so --namespaces gives the job mount
+# and network namespaces, and finds them there. --build lets an interrupted build continue later.
 set -eu
 if [[ $1 == --namespaces ]]; then exec unshare --mount --net "$0" --inside "${@:2}"; fi
 has_namespaces=false
@@ -30,7 +30,27 @@ end_others() {
         if ((process != $$ && process != PPID)); then kill -KILL "$process" 2>/dev/null || :; fi
     done
 }
+# SwiftPM saves its finished steps when a build fails, but discards them when it receives a signal.
+fail_build() {
+    local builds
+    trap '' TERM
+    while builds=$(pgrep --delimiter , --session "$PPID" --exact swift-build); do
+        pkill -KILL --parent "$builds" || :
+        sleep 0.1
+    done
+    exit 143
+}
+
 trap end_others EXIT
-# The command receives this signal too, and gets the time to clean up.
-trap : TERM
-"$@"
+if [[ $1 == --build ]]; then
+    trap fail_build TERM
+    # Job control starts a new process group, which the signal of `timeout` does not reach.
+    set -m
+    "${@:2}" &
+    set +m
+    wait $!
+else
+    # The command receives this signal too, and gets the time to clean up.
+    trap : TERM
+    "$@"
+fi

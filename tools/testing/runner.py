@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from functools import cache
 from pathlib import Path
 
-from .jobs import Job, Stage
+from .jobs import Job, Load, Stage
 from .records import FAILED, NOT_RUN, PASSED, Record, Records, duration
 
 CONTAIN = str(Path(__file__).with_name("contain.sh"))
@@ -115,6 +115,7 @@ class Runner:
         command = list(SUPERVISE)
         command += (LOW_PRIORITY_LIMIT, "chrt", "--idle", "0") if nice else (LIMIT,)
         command += ISOLATE if task.job.starts_cells and can_isolate() else (CONTAIN,)
+        command += ["--build"] * (task.job.load is Load.BUILD)
         self._log(task).parent.mkdir(parents=True, exist_ok=True)
         with self._log(task).open("wb") as log:
             process = subprocess.Popen(

@@ -19,6 +19,13 @@ from .jobs import ROOT, Job, Load, Stage
 from .records import FAILED, NOT_RUN, PASSED, Records, Tree
 from .runner import Runner, can_isolate
 
+HANG = "echo $$ >new; mv new pid; exec sleep infinity"
+STATIC_LIBRARY = """// swift-tools-version: 6.2
+import PackageDescription
+let library = Product.library(name: "c", type: .static, targets: ["c"])
+let package = Package(name: "c", products: [library], targets: [.target(name: "c")])
+"""
+
 
 class RunnerTests(unittest.TestCase):
     def setUp(self) -> None:
@@ -56,6 +63,18 @@ class RunnerTests(unittest.TestCase):
         link = Path("/proc", (self.root / "pid").read_text().strip(), "cwd")
         self.eventually(lambda: not link.exists())
 
+    def kill_at_hang(self, stage: Stage) -> None:
+        """Kills a run of the stage once a job has written the file `pid`."""
+        if not (child := os.fork()):
+            try:
+                self.resume(stage)
+            finally:
+                os._exit(0)
+        self.eventually((self.root / "pid").exists)
+        os.kill(child, signal.SIGKILL)
+        os.waitpid(child, 0)
+        self.await_end_of_child()
+
     def test_a_change_repeats_only_the_jobs_that_read_it(self) -> None:
         stage = Stage("s", "", (self.job("a"), self.job("b", reads="manual")))
         self.assertEqual(self.records().status(stage)[0], NOT_RUN)
@@ -69,18 +88,26 @@ class RunnerTests(unittest.TestCase):
 
     def test_a_killed_run_ends_its_job_and_continues_there(self) -> None:
         # Like SwiftPM, `timeout` starts a new process group.
-        hang = "test -e pid || timeout 1h sh -c 'echo $$ >new; mv new pid; exec sleep infinity'"
+        hang = f"test -e pid || timeout 1h sh -c '{HANG}'"
         stage = Stage("s", "", (self.job("a"), self.job("b", hang), self.job("c")))
-        if not (child := os.fork()):
-            try:
-                self.resume(stage)
-            finally:
-                os._exit(0)
-        self.eventually((self.root / "pid").exists)
-        os.kill(child, signal.SIGKILL)
-        os.waitpid(child, 0)
-        self.await_end_of_child()
+        self.kill_at_hang(stage)
         self.assertEqual(self.resume(stage), ["b", "c"])
+
+    def test_a_killed_run_keeps_the_finished_steps_of_a_build(self) -> None:
+        # The archiver starts after the compiler has finished, and hangs in the first run.
+        (self.root / "Sources/c/include").mkdir(parents=True)
+        (self.root / "Sources/c/c.c").write_text("int one = 1;")
+        (self.root / "Package.swift").write_text(STATIC_LIBRARY)
+        archiver = self.root / "archiver"
+        archiver.write_text(f"#!/bin/sh\ncd {self.root}\ntest -e pid || {{ {HANG}; }}\n")
+        archiver.chmod(0o755)
+        build = replace(self.job("build", f"AR={archiver} swift build"), load=Load.BUILD)
+        stage = Stage("s", "", (replace(self.job("a"), builds=(build,)),))
+        self.kill_at_hang(stage)
+        (compiled,) = self.root.glob(".build/*-*/debug/c.build/c.c.o")
+        written = compiled.stat().st_mtime_ns
+        self.assertEqual(self.resume(stage), ["build", "a"])
+        self.assertEqual(compiled.stat().st_mtime_ns, written)
 
     @unittest.skipUnless(can_isolate(), "needs root")
     def test_a_job_with_cells_leaves_no_daemon(self) -> None:
