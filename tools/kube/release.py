@@ -17,6 +17,7 @@ from .site import (
     install,
     new_revision,
     operator,
+    paused_writes,
     pod,
     pods_of,
     remove,
@@ -188,7 +189,8 @@ def upgrades() -> None:
         await_release()
         expect(before & identities(*DRIVER_PODS), set())
         # The mounts now depend on what the new holder has.
-        kill("node")
+        with paused_writes():
+            kill("node")
         await_writes()
 
         for component in ("plugin", "holder", "plugin"):

@@ -207,15 +207,30 @@ WRITERS = ("writer-a", "writer-b")
 
 
 def rounds(writer: str) -> int:
-    log = log_of(writer)
     if phase("pods", writer) == "Failed":
-        raise Failure(f"{writer} has failed:\n{log[-1000:]}")
-    return log.count("round ")
+        # A writer that fails under the lock makes the other one fail too.
+        ends = (f"{name}: {line}" for name in WRITERS for line in log_of(name).splitlines()[-5:])
+        raise Failure("\n".join([f"{writer} has failed", *ends]))
+    return log_of(writer).count("round ")
 
 
 def await_writes() -> None:
     goals = {writer: rounds(writer) + 3 for writer in WRITERS}
     wait("both writers go on", lambda: all(rounds(name) >= goal for name, goal in goals.items()))
+
+
+@contextmanager
+def paused_writes() -> Iterator[None]:
+    """For a crash of the mount, which may fail a change in progress and lose unsynced ones."""
+    for writer in WRITERS:
+        shell(writer, "touch /dev/shm/pause")
+    wait(
+        "both writers pause",
+        lambda: all(rounds(name) and log_of(name).split()[-1] == "paused" for name in WRITERS),
+    )
+    yield
+    for writer in WRITERS:
+        shell(writer, "rm /dev/shm/pause")
 
 
 @contextmanager

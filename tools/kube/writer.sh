@@ -2,6 +2,7 @@
 # writer.sh NAME: writes and verifies files in /data until /data/stop exists. Any error ends it.
 # Each round adds a file with random content. Under a lock, it then increments a counter and appends
 # the file's checksum to a ledger. The working directory and two descriptors stay open throughout.
+# While /dev/shm/pause exists, the writer waits between two rounds, with all its changes synced.
 set -eu
 cd /data
 exec 3>>ledger 4>>lock
@@ -24,4 +25,9 @@ while [ ! -e stop ]; do
     flock -u 4
     echo "round $round"
     sleep 0.3
+    if [ -e /dev/shm/pause ]; then
+        sync .
+        echo paused
+        while [ -e /dev/shm/pause ]; do sleep 0.1; done
+    fi
 done
