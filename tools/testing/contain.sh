@@ -24,18 +24,18 @@ members() {
         done
     fi
 }
-end_others() {
-    local process
+end_others() { # end_others [PID,...]: spares these processes too
+    local process spared=,$$,$PPID,${1:-},
     for process in $(members); do
-        if ((process != $$ && process != PPID)); then kill -KILL "$process" 2>/dev/null || :; fi
+        if [[ $spared != *,$process,* ]]; then kill -KILL "$process" 2>/dev/null || :; fi
     done
 }
 # SwiftPM saves its finished steps when a build fails, but discards them when it receives a signal.
-fail_build() {
-    local builds
+# Its compilers run in process groups of their own.
+fail_build() { # fail_build GROUP
     trap '' TERM
-    while builds=$(pgrep --delimiter , --session "$PPID" --exact swift-build); do
-        pkill -KILL --parent "$builds" || :
+    while pgrep --pgroup "$1" --exact swift-build >/dev/null; do
+        end_others "$(pgrep --delimiter , --pgroup "$1")"
         sleep 0.1
     done
     exit 143
@@ -43,11 +43,11 @@ fail_build() {
 
 trap end_others EXIT
 if [[ $1 == --build ]]; then
-    trap fail_build TERM
     # Job control starts a new process group, which the signal of `timeout` does not reach.
     set -m
     "${@:2}" &
     set +m
+    trap 'fail_build $!' TERM
     wait $!
 else
     # The command receives this signal too, and gets the time to clean up.

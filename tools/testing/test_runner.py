@@ -19,7 +19,8 @@ from .jobs import ROOT, Job, Load, Stage
 from .records import FAILED, NOT_RUN, PASSED, Records, Tree
 from .runner import Runner, can_isolate
 
-HANG = "echo $$ >new; mv new pid; exec sleep infinity"
+# Like SwiftPM and the Swift driver, `timeout` starts a new process group.
+HANG_ONCE = "test -e pid || timeout 1h sh -c 'echo $$ >new; mv new pid; exec sleep infinity'"
 STATIC_LIBRARY = """// swift-tools-version: 6.2
 import PackageDescription
 let library = Product.library(name: "c", type: .static, targets: ["c"])
@@ -87,9 +88,7 @@ class RunnerTests(unittest.TestCase):
         self.assertEqual(self.records().status(stage)[0], PASSED)
 
     def test_a_killed_run_ends_its_job_and_continues_there(self) -> None:
-        # Like SwiftPM, `timeout` starts a new process group.
-        hang = f"test -e pid || timeout 1h sh -c '{HANG}'"
-        stage = Stage("s", "", (self.job("a"), self.job("b", hang), self.job("c")))
+        stage = Stage("s", "", (self.job("a"), self.job("b", HANG_ONCE), self.job("c")))
         self.kill_at_hang(stage)
         self.assertEqual(self.resume(stage), ["b", "c"])
 
@@ -99,7 +98,7 @@ class RunnerTests(unittest.TestCase):
         (self.root / "Sources/c/c.c").write_text("int one = 1;")
         (self.root / "Package.swift").write_text(STATIC_LIBRARY)
         archiver = self.root / "archiver"
-        archiver.write_text(f"#!/bin/sh\ncd {self.root}\ntest -e pid || {{ {HANG}; }}\n")
+        archiver.write_text(f"#!/bin/sh\ncd {self.root}\n{HANG_ONCE}\n")
         archiver.chmod(0o755)
         build = replace(self.job("build", f"AR={archiver} swift build"), load=Load.BUILD)
         stage = Stage("s", "", (replace(self.job("a"), builds=(build,)),))
