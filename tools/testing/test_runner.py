@@ -12,6 +12,7 @@ from collections.abc import Callable
 from contextlib import redirect_stdout
 from dataclasses import replace
 from pathlib import Path
+from unittest import mock
 
 from . import stages, swift
 from .__main__ import environment
@@ -100,6 +101,8 @@ class RunnerTests(unittest.TestCase):
         archiver = self.root / "archiver"
         archiver.write_text(f"#!/bin/sh\ncd {self.root}\n{HANG_ONCE}\n")
         archiver.chmod(0o755)
+        # At a low priority, this build would wait for the other jobs of the stage ci.
+        self.enterContext(mock.patch.object(Load.BUILD, "nice", 0))
         build = replace(self.job("build", f"AR={archiver} swift build"), load=Load.BUILD)
         stage = Stage("s", "", (replace(self.job("a"), builds=(build,)),))
         self.kill_at_hang(stage)
