@@ -182,8 +182,8 @@ let package = Package(
         program("lossyfs", "CFuse", path: "tools/lossyfs"),
         program(
             "bench", "Base", "Platform", "FileTree", "MasterState", "Store", "Wire", "Storage",
-            "Transport", "ClientSessions", "Client", "DiskModel", "Simulation", log,
-            path: "tools/bench/micro"),
+            "Transport", "ClientSessions", "Client", "MartletKit", "DiskModel", "Simulation", log,
+            nioCore, nioPosix, path: "tools/bench/micro"),
 
         tests("BaseTests", "Base", optimized: true),
         tests("BlocksTests", "Base", "Blocks", optimized: true),

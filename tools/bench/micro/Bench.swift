@@ -5,11 +5,16 @@
 //   bench metadata KEYFILE HOST:PORT,… DIR creates and stats of a running cell; DIR: on its disk
 //   bench clients KEYFILE HOST:PORT,… [CLIENTS]
 //                                          a running cell with so many clients (1,000)
+//   bench saturate martlet KEYFILE HOST:PORT,… NAMES, bench saturate moosefs ADDRESS PORT NAMES
+//                                          the load generator of tools/bench/leader
 //   bench store-start [--stored GB] [--block KIB] [--file KIB] [--tail MIB] DIR|--hard-disk
 //                                          starts of the store of a disk with so much data (100)
 //   bench cell [A|B] [OPTIONS] [EVENT…]    the leader of a modelled cell of 1 PB (A) or 10 PB (B)
 
+import ClientSessions
 @preconcurrency import Glibc
+import MartletKit
+import NIOCore
 import Platform
 import Transport
 
@@ -32,14 +37,26 @@ enum Program {
             NamespaceBench.run(clients: clients)
         case "metadata" where words.count == 4:
             signal(SIGPIPE, SIG_IGN)
-            try MetadataBench(keyFile: words[1], masters: words[2]).run(disk: words[3])
+            try MetadataBench(target(keyFile: words[1], masters: words[2])).run(disk: words[3])
         case "clients" where (3...4).contains(words.count):
             guard let count = words.count == 4 ? Int(words[3]) : 1_000, count > 0 else {
                 return usage()
             }
             signal(SIGPIPE, SIG_IGN)
-            let target = MetadataBench.target(keyFile: words[1], masters: words[2])
-            try ClientsBench(target, count: count).run()
+            try ClientsBench(target(keyFile: words[1], masters: words[2]), count: count).run()
+        case "saturate" where words.count == 5:
+            guard let names = Int(words[4]), names > 0 else { return usage() }
+            signal(SIGPIPE, SIG_IGN)
+            let connect: Saturation.Connect
+            if words[1] == "moosefs", let port = Int(words[3]) {
+                connect = MooseSession.connector(to: try .init(ipAddress: words[2], port: port))
+            } else if words[1] == "martlet" {
+                let cell = target(keyFile: words[2], masters: words[3])
+                connect = try MartletSession.connector(to: cell)
+            } else {
+                return usage()
+            }
+            try Saturation(connect).run(names: names)
         case "store-start":
             guard let start = StoreStart(words.dropFirst()) else { return usage() }
             start.run()
@@ -47,6 +64,13 @@ enum Program {
             guard let cell = CellBench(words.dropFirst()) else { return usage() }
             if !cell.run() { exit(1) }
         default: usage()
+        }
+    }
+
+    private static func target(keyFile: String, masters: String) -> CellTarget {
+        let hosts = masters.split(separator: ",").map(String.init)
+        do { return try CellAddress.hosts(hosts, key: keyFile).target() } catch {
+            fail(error.message)
         }
     }
 

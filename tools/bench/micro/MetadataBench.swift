@@ -14,14 +14,10 @@ struct MetadataBench: Sendable {
     private static let clients = 64
     private static let seconds = 5.0
 
-    private let target: CellTarget
     private let cells: [FileSystem]
     private let directory: InodeID
 
-    /// `keyFile`: the cell's cell.key. `masters`: HOST:PORT,…
-    init(keyFile: String, masters: String) throws {
-        let target = Self.target(keyFile: keyFile, masters: masters)
-        self.target = target
+    init(_ target: CellTarget) throws {
         cells = try (0..<Self.connections).map { _ in
             let cell = FileSystem(target: target, options: ClientOptions(label: "bench"))
             try cell.connect()
@@ -31,20 +27,6 @@ struct MetadataBench: Sendable {
             .root, Array("bench-\(UInt32.random(in: 0 ... .max))".utf8), kind: .directory,
             mode: 0o755, user: 0, group: 0, device: 0
         ).inode
-    }
-
-    static func target(keyFile: String, masters: String) -> CellTarget {
-        let words = firstLine(keyFile).split(separator: " ")
-        guard words.count >= 2, let key = CellKey(hexadecimal: words[0]),
-            let cell = CellID(hexadecimal: words[1])
-        else { fatalError("\(keyFile) holds no key and cell id") }
-        return CellTarget(
-            cell: cell, keys: KeyRing(key),
-            masters: masters.split(separator: ",").enumerated().map { index, host in
-                MasterTarget(
-                    id: MasterID(rawValue: UInt16(index + 1)),
-                    address: PeerAddress(network: String(host), socket: "", machine: ""))
-            })
     }
 
     func run(disk: String) throws {
@@ -57,9 +39,6 @@ struct MetadataBench: Sendable {
             _ = try cells[client % cells.count].attributes(homes[client])
         }
         print("stat, \(Self.clients) clients, \(Self.connections) connections: \(stats)")
-        let pipelined = try PipelinedStats.run(
-            target, homes, connections: Self.connections, for: .seconds(Self.seconds))
-        print("stat, pipelined over \(Self.connections) connections: \(pipelined)")
         let alone = try load(clients: 1) { _, round in
             _ = try make(.file, in: directory, "alone-\(round)")
         }
@@ -145,15 +124,6 @@ struct MetadataBench: Sendable {
         for thread in threads { pthread_join(thread, nil) }
         let seconds = (ContinuousClock.now - start) / .seconds(1)
         return Latencies(sorted: results.withLock { $0.sorted() }, seconds: seconds)
-    }
-
-    private static func firstLine(_ path: String) -> String {
-        guard let file = fopen(path, "r") else { fatalError("\(path) can't be read") }
-        defer { fclose(file) }
-        var line = [CChar](repeating: 0, count: 1_000)
-        fgets(&line, 1_000, file)
-        return String(
-            decoding: line.prefix { $0 > 32 || $0 == 32 }.map { UInt8($0) }, as: UTF8.self)
     }
 }
 

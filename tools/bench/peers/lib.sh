@@ -13,12 +13,14 @@
 #
 # With DEPLOYED=MICROSECONDS, a peer has two mounts, MOUNT and MOUNT.2. They run in a second
 # namespace, DIR/clients, which reaches the first over a link with that round-trip time.
+#
+# With PROFILES=FOLDER, Martlet and MooseFS have one master, which runs under callgrind.
 set -euo pipefail
 
 PEERS=$(dirname "$(readlink -f "${BASH_SOURCE[0]}")")
 ADDRESS=10.0.0.1 CLIENT_ADDRESS=10.0.0.2
 missing_packages=()
-hook_variables=(DIR MOUNT mount_command)
+hook_variables=(DIR MOUNT ADDRESS mount_command)
 
 die() {
     echo "${0##*/}: $*" >&2
@@ -76,6 +78,7 @@ check_requirements() {
     need_program iproute2 ip
     need_program util-linux nsenter
     [[ -z ${DEPLOYED:-} ]] || need_compiler
+    [[ -z ${PROFILES:-} ]] || need_program valgrind valgrind
     require
     ((${#missing_packages[@]} == 0)) || die "packages are missing; install them with:" \
         "apt-get install --no-install-recommends ${missing_packages[*]}"
@@ -106,6 +109,11 @@ all_alive() {
 spawn() { # [NET=NAMESPACE] spawn NAME COMMAND...: the command must stay in the foreground
     setsid nsenter --net="${NET:-$DIR/net}" -- "${@:2}" >>"$DIR/log/$1" 2>&1 </dev/null &
     record "$1" $!
+}
+
+spawn_master() { # spawn_master NAME COMMAND...
+    spawn "$1" ${PROFILES:+valgrind --tool=callgrind --instr-atstart=no --fair-sched=yes \
+        "--callgrind-out-file=$PROFILES/callgrind.%p"} "${@:2}"
 }
 
 wait_for() { # wait_for SECONDS DESCRIPTION COMMAND...: retries the command until it succeeds
