@@ -309,6 +309,11 @@ package struct PaxosNode: Hashable, Sendable {
 
     // MARK: Reads
 
+    /// Whether a read needs no probe, because this master has a lease or is the only voter.
+    package func isConfirmedLeader(now: Instant) -> Bool {
+        leader?.lease.isValid(now: now) == true || isServing && election.othersForQuorum == 0
+    }
+
     private mutating func read(
         _ tag: PaxosTag, now: Instant, _ effects: inout [PaxosEffect]
     ) {

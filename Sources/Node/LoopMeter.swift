@@ -16,11 +16,13 @@ struct LoopMeter {
     private static let slow = (
         request: Interval.milliseconds(500), sync: Interval.milliseconds(100)
     )
+    /// When the next slow request may be logged, and the number of those that were not.
+    private var slowLog = (next: Instant.zero, omitted: 0)
     /// The callbacks that wait for the core's metrics, in the order in which the core was asked.
     private var waiting: [(scope: MeasureScope, callbacks: [([Measure]) -> Void])] = []
 
     /// Records the first reply to a request. For a slow request, returns a log line with the likely
-    /// cause.
+    /// cause, at most once a second.
     mutating func answered(_ request: ClientBudget.Request, at now: Instant) -> String? {
         let time = now - request.since
         var times = requests[request.number].take() ?? Distribution()
@@ -29,10 +31,18 @@ struct LoopMeter {
         guard time >= Self.slow.request else { return nil }
         let name = RequestNames.all[request.number]
         guard !RequestNames.isPatient(name) else { return nil }
-        let sync = slowSyncs.filter { $0.end > request.since }.map { $0.end - $0.since }.max()
+        guard now >= slowLog.next else {
+            slowLog.omitted += 1
+            return nil
+        }
+        let omitted = exchange(&slowLog, with: (now + .seconds(1), 0)).omitted
+        // A sync that took a small part of the time does not explain it.
+        let sync = slowSyncs.filter { $0.end > request.since }.map { $0.end - $0.since }
+            .filter { $0 * 4 >= time }.max()
         let disk = sync.map { "a write to this disk took \($0.nanoseconds / 1_000_000) ms" }
         return "slow: \(name) took \(time.nanoseconds / 1_000_000) ms: "
             + (disk ?? "it waited for a client, for replicas or in a queue; this disk was not slow")
+            + (omitted > 0 ? " (\(omitted) more slow requests since the last such line)" : "")
     }
     mutating func began(_ effect: DiskEffect, at now: Instant) {
         switch effect {

@@ -213,7 +213,7 @@ package struct MasterCore: NodeCore, Sendable {
             case .chosen(let entry): apply(entry)
             case .becameLeader(let ballot): startLeading(ballot)
             case .stoppedLeading: stopLeading()
-            case .readReady(let tag, _): leader?.requests.confirmReads(tag)
+            case .readReady(let tag, _): leader?.requests.queries.confirmReads(tag)
             case .readFailed(let tag): leader?.failReads(tag, &context)
             case .proposalFailed(let tag): leader?.failEntry(tag, &context)
             case .ordered(_, let refusal):

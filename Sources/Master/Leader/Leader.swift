@@ -162,13 +162,15 @@ struct Leader: Sendable {
             for request in resumed { admit(request, local, &context) }
         }
         sharing.serveLocks(&requests, &context)
-        return requests.beginReads(&tags)
+        return requests.queries.beginReads(&tags)
     }
 
     /// Answers the queries whose read index is confirmed. Then queues the checkpoint, the archive
     /// command and the deferred changes that are due.
     mutating func finishReads(_ local: LocalMaster, _ context: inout MasterContext) {
-        for query in requests.takeReadyQueries() { answer(query, local, &context) }
+        requests.queries.advance(to: requests.lastApplied)
+        while let query = requests.queries.takeReady() { answer(query, local, &context) }
+        requests.queries.endTurn()
         local.checkpoints.proposeIfDue(&context)
         if archiver.isDue(now: context.now), !rollback.hasLostEntries {
             archiver.advance(supervisor.cluster, local, &context)

@@ -49,7 +49,7 @@ extension Leader {
     mutating func nextEntry(_ tags: inout TagSource, _ context: inout MasterContext)
         -> (tag: PaxosTag, entry: [UInt8])?
     {
-        guard context.proposals.hasQueued || requests.hasQueuedChanges else { return nil }
+        guard context.proposals.hasQueued || requests.canProposeChange else { return nil }
         var batch = CommandBatch(tag: tags.next(), time: context.logTime, date: context.date)
         while !batch.isFull {
             // The leader's own commands go first: they are few, and clients depend on them.

@@ -2,7 +2,8 @@
 // leader's unreplicated state. Its *read index* is a quorum's confirmation that this master still
 // leads. A *parked* request waits until another client releases a lease or a delegation.
 //
-//   admit    answers notifications such as `close`; registers opens and leases; queues the rest
+//   admit    answers notifications such as `close`; registers opens and leases
+//   serve    answers a read at once if the leader has a lease, and queues the rest
 //   answer   runs under a lease or after the read index (M10); parks a conflicting query
 //   result   reads the metadata
 //
@@ -61,7 +62,9 @@ extension Leader {
         _ query: MetadataQuery, of request: ClientRequest, _ local: LocalMaster,
         _ context: inout MasterContext
     ) -> MetadataReply? {
-        guard case .session(let call) = query else { return enqueue(query, of: request, &context) }
+        guard case .session(let call) = query else {
+            return serve(query, of: request, local, &context)
+        }
         let session = request.session
         if call.needsSession, !context.metadata.sessions.contains(session) {
             return .outcome(.sessionDead)
@@ -83,21 +86,27 @@ extension Leader {
         case .awaitLock(let lock, let timeout):
             sharing.awaitLock(lock, atMost: timeout, request, &requests, &context)
             return nil
-        default: return enqueue(query, of: request, &context)
+        default: return serve(query, of: request, local, &context)
         }
         return .outcome(.done)
     }
 
-    /// Queues a query for its read index. Returns a reply only if there is no room.
-    private mutating func enqueue(
-        _ query: MetadataQuery, of request: ClientRequest, _ context: inout MasterContext
+    /// Answers a read under the lease (M11), or queues a query for its read index. Returns a reply
+    /// only if there is no room.
+    private mutating func serve(
+        _ query: MetadataQuery, of request: ClientRequest, _ local: LocalMaster,
+        _ context: inout MasterContext
     ) -> MetadataReply? {
-        guard requests.hasRoomForQuery(of: request.tenant) else { return .outcome(.failed(.busy)) }
+        guard requests.queries.hasRoom(for: request.tenant) else { return .outcome(.failed(.busy)) }
         var queued = QueuedQuery(request: request, query: query)
         if let hold = sharing.register(&queued, requests, context) {
             requests.hold(request, hold, &context)
+        } else if case .read = query, queued.awaitedEntry <= requests.lastApplied,
+            local.log.isConfirmedLeader(now: context.now), requests.queries.bypass()
+        {
+            answer(queued, local, &context)
         } else {
-            requests.enqueue(queued)
+            requests.queries.append(queued)
         }
         return nil
     }
@@ -117,7 +126,7 @@ extension Leader {
 
     /// Asks clients to retry the queries whose read index failed. This master may no longer lead.
     mutating func failReads(_ tag: PaxosTag, _ context: inout MasterContext) {
-        for queued in requests.takeFailedReads(tag) {
+        for queued in requests.queries.takeFailedReads(tag) {
             sharing.cancelOpen(queued)
             context.reply(.retry, to: queued.address)
         }
@@ -161,7 +170,7 @@ extension Leader {
         if address.key != 0 {
             reply = permits.attach(to: reply, for: session, address.key, context)
         }
-        context.reply(reply, to: address)
+        requests.queries.countReply(bytes: context.send(reply, to: address))
     }
 
     /// Answers a `describe` query once no other client has a delegation of what it describes (K39).

@@ -58,6 +58,7 @@ struct ReplicatedLog: Sendable {
         paxos.map { $0.isOpen && $0.undecided < limit } ?? false
     }
 
+    func isConfirmedLeader(now: Instant) -> Bool { paxos?.isConfirmedLeader(now: now) ?? false }
     func needsTick(now: Instant) -> Bool { paxos?.needsTick(now: now) ?? false }
 
     /// Whether this follower has applied everything that its leader reported as chosen.

@@ -78,6 +78,11 @@ extension MasterContext {
     }
 
     mutating func reply(_ reply: MetadataReply, to address: ReplyAddress) {
+        _ = send(reply, to: address)
+    }
+
+    /// Replies, and returns the size of the reply in bytes.
+    mutating func send(_ reply: MetadataReply, to address: ReplyAddress) -> Int {
         var frame = reply.frame(request: address.request)
         if frame.head.count > Limits.frameHead {
             // Only older clients request replies without pagination.
@@ -87,5 +92,6 @@ extension MasterContext {
             frame = MetadataReply.outcome(.failed(.notSupported)).frame(request: address.request)
         }
         send(address.peer, frame)
+        return frame.head.count
     }
 }

@@ -28,26 +28,33 @@ struct ProposedCommand: Sendable {
     let origin: CommandOrigin
     /// The names that the command creates, unlinks or replaces.
     let names: [NamePlace]
+    /// The number of elementary changes in the command.
+    let work: Int
 }
 
 struct CommandBatch {
+    /// With smaller entries, the leader applies one while the masters sync the next.
+    private static let workLimit = 512
+
     let tag: PaxosTag
     private let time: Timestamp
     private let date: Timestamp
     private(set) var commands: [ProposedCommand] = []
     private var body = ByteWriter(capacity: 1_024)
+    private var work = 0
 
     init(tag: PaxosTag, time: Timestamp, date: Timestamp) {
         (self.tag, self.time, self.date) = (tag, time, date)
         body.write(0 as UInt32)
     }
 
-    var isFull: Bool { body.count >= Limits.entry }
+    var isFull: Bool { body.count >= Limits.entry || work >= Self.workLimit }
 
     mutating func append(_ action: Command.Action, from origin: CommandOrigin) -> ProposedCommand {
         Command(time: time(of: action), action: action, keyID: origin.address?.key ?? 0).encode(
             into: &body)
-        let command = ProposedCommand(origin: origin, names: action.changedNames)
+        let command = ProposedCommand(origin: origin, names: action.changedNames, work: action.work)
+        work += command.work
         commands.append(command)
         return command
     }
@@ -72,6 +79,22 @@ struct CommandBatch {
 }
 
 extension Command.Action {
+    fileprivate var work: Int {
+        guard case .client(_, _, _, let change) = self else { return 1 }
+        let count =
+            switch change {
+            case .journal(let entries): entries.count
+            case .extend(let files, _): files.count
+            case .releaseOrphans(let files): files.count
+            case .unlock(let locks): locks.count
+            case .access(let times): times.count
+            case .volume(.clone(let items)): items.count
+            case .volume(.purge(let keys)): keys.count
+            default: 1
+            }
+        return max(count, 1)
+    }
+
     fileprivate var changedNames: [NamePlace] {
         guard case .client(_, _, _, let change) = self else { return [] }
         switch change {

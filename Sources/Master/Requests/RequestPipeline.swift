@@ -1,6 +1,6 @@
 // Holds the requests of clients until they can be answered.
 //
-//   query    queued -> lease or read index -> waits for earlier entries -> answered
+//   query    answered on arrival, or held by `QueryQueue`
 //   change   (deferred ->) queued -> proposed in an entry -> applied -> answered
 //
 // Either kind is parked while it conflicts with another client, and then starts again.
@@ -20,17 +20,19 @@ import Wire
 struct RequestPipeline: Sendable {
     /// The size limit of a change. Its command must still fit into an entry that is nearly full.
     static let changeBytes = EntryBody.bound - Limits.entry - 64
-    private static let queueLimit = 8_192
+    static let queueLimit = 8_192
+    /// No further change is proposed while the unapplied entries have this much work. One
+    /// turn may have to apply them all (M24).
+    private static let workInFlight = 1_024
 
-    private var queries: [QueuedQuery] = []
-    private var queryShares = TenantShares()
-    private var reads: [(tag: PaxosTag, queries: [QueuedQuery], isConfirmed: Bool)] = []
+    var queries = QueryQueue()
     /// The changes that are deferred while clients may hold leases from an earlier leader.
     private var deferred = FairQueue<QueuedChange>()
     private var changes = FairQueue<QueuedChange>()
     /// The changes that `LockQueue` has released. They precede all others.
     private var urgent = Deque<QueuedChange>()
     private var entries: [(tag: PaxosTag, commands: [ProposedCommand])] = []
+    private var proposedWork = 0
     /// The number of proposed commands that create, remove or replace each name.
     private var changingNames: [NamePlace: Int] = [:]
     private var parked = ParkedRequests()
@@ -39,27 +41,19 @@ struct RequestPipeline: Sendable {
     private(set) var lastRemoval = PaxosTag(rawValue: 0)
 
     var lastProposed: PaxosTag { entries.last?.tag ?? lastApplied }
-    var wakeTime: Instant { parked.wakeTime }
+    var wakeTime: Instant { queries.hasBacklog ? .zero : parked.wakeTime }
 
     /// The clients whose requests have not been proposed. `proposers` lists the remaining clients.
     var waiters: [ReplyAddress] {
         let queued: [QueuedChange] = Array(urgent) + changes.elements + deferred.elements
-        return queued.map(\.address)
-            + (queries + reads.flatMap(\.queries)).map(\.address) + parked.waiters
+        return queued.map(\.address) + queries.all.map(\.address) + parked.waiters
     }
     var proposers: [ReplyAddress] { entries.flatMap(\.commands).compactMap(\.origin.address) }
 
     /// Drops a client's requests that are not proposed yet. Returns the queries among them.
     mutating func forget(_ client: Peer) -> [QueuedQuery] {
-        let dropped = (queries + reads.flatMap(\.queries)).filter { $0.address.peer == client }
-        for query in queries where query.address.peer == client {
-            queryShares.add(-1, to: query.request.tenant)
-        }
-        queries.removeAll { $0.address.peer == client }
-        for index in reads.indices { reads[index].queries.removeAll { $0.address.peer == client } }
-        reads.removeAll { $0.queries.isEmpty }
         _ = remove { $0.address.peer == client }
-        return dropped
+        return queries.forget(client)
     }
 
     /// Removes all attempts at a change that are not proposed yet.
@@ -75,62 +69,11 @@ struct RequestPipeline: Sendable {
         return queued.map(\.request) + parked.remove(where: matches)
     }
 
-    // MARK: Queries
-
-    func hasRoomForQuery(of tenant: Tenant) -> Bool {
-        queryShares.hasRoom(for: tenant, limit: Self.queueLimit)
-    }
-
-    /// Queries need no rotation, because each turn takes all of them.
-    mutating func enqueue(_ query: QueuedQuery) {
-        queryShares.add(1, to: query.request.tenant)
-        queries.append(query)
-    }
-
-    /// Attaches all queued queries to one read index, and returns its tag.
-    mutating func beginReads(_ tags: inout TagSource) -> PaxosTag? {
-        guard !queries.isEmpty else { return nil }
-        let tag = tags.next()
-        queryShares = TenantShares()
-        reads.append((tag, exchange(&queries, with: []), false))
-        return tag
-    }
-
-    mutating func confirmReads(_ tag: PaxosTag) {
-        if let index = reads.firstIndex(where: { $0.tag == tag }) {
-            reads[index].isConfirmed = true
-        }
-    }
-
-    mutating func takeFailedReads(_ tag: PaxosTag) -> [QueuedQuery] {
-        reads.firstIndex { $0.tag == tag }.map { reads.remove(at: $0).queries } ?? []
-    }
-
-    mutating func takeReadyQueries() -> [QueuedQuery] {
-        let applied = lastApplied
-        if reads.count == 1, reads[0].isConfirmed,
-            reads[0].queries.allSatisfy({ $0.awaitedEntry <= applied })
-        {
-            return reads.removeLast().queries
-        }
-        var ready: [QueuedQuery] = []
-        for index in reads.indices where reads[index].isConfirmed {
-            for query in exchange(&reads[index].queries, with: []) {
-                if query.awaitedEntry <= applied {
-                    ready.append(query)
-                } else {
-                    reads[index].queries.append(query)
-                }
-            }
-        }
-        if !ready.isEmpty { reads.removeAll { $0.queries.isEmpty } }
-        return ready
-    }
-
     // MARK: Changes
 
     var hasDeferredChanges: Bool { !deferred.isEmpty }
-    var hasQueuedChanges: Bool { !changes.isEmpty || !urgent.isEmpty }
+    private var hasQueuedChanges: Bool { !changes.isEmpty || !urgent.isEmpty }
+    var canProposeChange: Bool { hasQueuedChanges && proposedWork < Self.workInFlight }
     var hasPendingChanges: Bool { hasQueuedChanges || !entries.isEmpty }
 
     /// Whether a proposed command may give the name to another inode.
@@ -156,14 +99,16 @@ struct RequestPipeline: Sendable {
     }
 
     mutating func prioritize(_ first: [QueuedChange]) { urgent.prepend(contentsOf: first) }
-    mutating func takeChange() -> QueuedChange? { urgent.popFirst() ?? changes.popFirst() }
+    mutating func takeChange() -> QueuedChange? {
+        canProposeChange ? urgent.popFirst() ?? changes.popFirst() : nil
+    }
 
     mutating func add(
         _ action: Command.Action, from origin: CommandOrigin, to batch: inout CommandBatch
     ) {
-        for name in batch.append(action, from: origin).names {
-            changingNames[name, default: 0] += 1
-        }
+        let command = batch.append(action, from: origin)
+        proposedWork += command.work
+        for name in command.names { changingNames[name, default: 0] += 1 }
         if action.precedesOpens { lastRemoval = batch.tag }
     }
 
@@ -185,8 +130,9 @@ struct RequestPipeline: Sendable {
         entries.firstIndex { $0.tag == tag }.map { entries.remove(at: $0).commands } ?? []
     }
 
-    /// Stops tracking the names of an applied or failed command, and returns the command's origin.
+    /// Stops tracking an applied or failed command, and returns the command's origin.
     mutating func finish(_ command: ProposedCommand) -> CommandOrigin {
+        proposedWork -= command.work
         for name in command.names {
             let count = changingNames[name] ?? 0
             changingNames[name] = count > 1 ? count - 1 : nil

@@ -29,8 +29,8 @@ enum KeyCheck {
         _ context: inout MasterContext
     ) -> Bool {
         guard let key = context.metadata.keys.key(request.address.key) else {
-            if requests.hasRoomForQuery(of: request.tenant) {
-                requests.enqueue(
+            if requests.queries.hasRoom(for: request.tenant) {
+                requests.queries.append(
                     QueuedQuery(request: request, query: .read(.keys), hasUnknownKey: true))
             } else {
                 context.reply(.failed(.busy), to: request.address)
