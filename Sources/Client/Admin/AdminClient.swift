@@ -226,8 +226,11 @@ package struct AdminClient: Sendable {
     package func checkpoint(
         _ cancellation: Cancellation? = nil
     ) throws(FileError) -> CheckpointMark {
-        let now = try status(cancellation).applied
-        return try metadata.ask(.checkpoint(since: now), deadline(cancellation))
+        let now = try status(cancellation)
+        // A busy leader encodes slowly, and may have to finish an earlier checkpoint first.
+        let encoding = Interval.microseconds(20) * Int64(clamping: now.files)
+        return try metadata.ask(
+            .checkpoint(since: now.applied), Deadline(timeout.map { $0 + encoding }, cancellation))
     }
 
     /// Reads one part of a checkpoint. Errors: stale, if the leader has deleted the checkpoint.

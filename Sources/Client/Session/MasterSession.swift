@@ -60,9 +60,6 @@ package final class MasterSession: Sendable {
     /// The deadline of an optional query. A master that misses it does not count as failed.
     package static let briefTimeout = Interval.milliseconds(250)
     private static let reachTry = Interval.seconds(1)
-    private static let retryReason =
-        "another client holds the file or directory (see `martlet client list`), "
-        + "or no replica set accepts data (see `martlet health`)"
 
     private let label: String
     private let connector: any ServerConnector
@@ -398,7 +395,7 @@ extension MasterSession {
                 try deadline.pause(pause.jittered)
             // The leader is new or waits for another client, and will soon be ready.
             case .outcome(.retry):
-                logWait(master, Self.retryReason)
+                logWait(master, request.retryReason)
                 try pause(&retry, deadline, atMost: Self.searchPause)
             case .outcome(.failed(.busy)):
                 logWait(master, "the leader is overloaded")
@@ -589,5 +586,14 @@ extension Refused.Reason {
         case .version, .otherCell, .wrongKey: true
         case .overloaded, .badFrame, .duplicateIdentity: false
         }
+    }
+}
+
+extension MetadataRequest {
+    /// Why the leader may keep answering this request with `retry`.
+    fileprivate var retryReason: String {
+        if case .query(.admin(.checkpoint)) = body { return "it is writing a metadata checkpoint" }
+        return "another client holds the file or directory (see `martlet client list`), "
+            + "or no replica set accepts data (see `martlet health`)"
     }
 }

@@ -55,6 +55,7 @@ struct Checkpointer: Sendable {
     @Indirect private var captured: (slot: Slot, state: MasterState, masters: KnownMasters)?
     @Indirect private var writing: Writing?
     @Indirect private var fetch: CheckpointFetch?
+    var pace = CheckpointPace()
     private var peers = PeerCheckpoints()
     private var pages = PageServer()
     /// The size of all checkpoints that this process has completed.
@@ -69,8 +70,8 @@ struct Checkpointer: Sendable {
     var marks: [CheckpointMark] { files.manifests.map(\.mark) }
     var newestSlot: Slot { files.manifests.first?.plan.slot ?? .none }
     var blockCount: Int { files.newestBlockCount }
-    /// Whether a checkpoint is being encoded and can make progress in another turn.
-    var hasWork: Bool { files.isWriting && files.hasRoom && writing?.encoder != nil }
+    /// When the encoder can continue; nil if it is idle or waits for the disk.
+    var wakeTime: Instant? { files.hasRoom && writing?.encoder != nil ? pace.nextSlice : nil }
     /// Whether Paxos must leave the log unchanged, because a fetched checkpoint is being installed.
     var pausesPaxos: Bool { fetch?.pausesPaxos ?? false }
 
@@ -245,6 +246,7 @@ struct Checkpointer: Sendable {
         var position = log.segments.position
         position.number = log.lastRecord
         log.rewriteEntries(above: slot)
+        pace = CheckpointPace()
         writing = Writing(
             base: base, masters: masters, position: position, lastRecord: log.lastRecord,
             encoder: CheckpointEncoder(state))
@@ -254,7 +256,8 @@ struct Checkpointer: Sendable {
     private mutating func continueWriting(
         _ log: inout ReplicatedLog, _ context: inout MasterContext
     ) {
-        switch files.hasRoom ? writing?.encoder?.advance(items: Limits.checkpointItems) : nil {
+        let items = files.hasRoom ? pace.takeSlice(now: context.now) : 0
+        switch writing?.encoder?.advance(items: items) {
         case .block(let block): execute(files.add(block, &log.segments), &log, &context)
         case .end: writing?.encoder = nil
         case .more, nil: break

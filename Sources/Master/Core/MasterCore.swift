@@ -60,9 +60,10 @@ package struct MasterCore: NodeCore, Sendable {
 
     package var wakeTime: Instant {
         let now = context.now
-        if local.checkpoints.hasWork || !retired.isEmpty || !inbox.isEmpty { return now }
+        if !retired.isEmpty || !inbox.isEmpty { return now }
         // Cap the delay, because the event loop's timers have a limited range.
         var wake = min(local.log.segments.wakeTime, now + .seconds(60))
+        wake = min(wake, max(local.checkpoints.wakeTime ?? wake, now))
         if !local.checkpoints.pausesPaxos { wake = min(wake, local.log.paxos?.wakeTime ?? wake) }
         return min(wake, max(leader?.wakeTime(context) ?? wake, now))
     }
@@ -268,6 +269,7 @@ package struct MasterCore: NodeCore, Sendable {
             local.checkpoints.countEntry(bytes: 0)
         case .commands(let bytes):
             local.checkpoints.countEntry(bytes: bytes.count)
+            local.checkpoints.pace.noteWork(bytes: bytes.count, now: context.now)
             do throws(DecodeError) { try applyCommands(ByteReader(bytes), of: entry) } catch {
                 // Another release wrote the entry. Skipping it would make this master diverge.
                 context.halt(

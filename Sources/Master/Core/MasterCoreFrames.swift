@@ -81,7 +81,9 @@ extension MasterCore {
             local.checkpoints.serve(page, &local.log, &context)
         case .change where bytes > RequestPipeline.changeBytes:
             context.reply(.failed(.listTooLong), to: address)
-        default: leader?.admit(request, local, &context)
+        default:
+            local.checkpoints.pace.noteWork(bytes: bytes, now: context.now)
+            leader?.admit(request, local, &context)
         }
     }
 

@@ -55,6 +55,9 @@ package struct CheckpointFiles: Sendable {
         var manifest: CheckpointManifest?
         var released: [UInt32] = []
     }
+    /// One sync of a whole checkpoint would delay the log's syncs until the leader resigns (S11).
+    private static let blocksPerSync = 16
+
     private var identity = SegmentIdentity(
         cell: CellID(high: 0, low: 0), disk: DiskID(rawValue: 0), generation: 0)
     private var operations: [DiskOperation: Purpose] = [:]
@@ -197,17 +200,27 @@ package struct CheckpointFiles: Sendable {
     }
 
     package mutating func add(_ block: [UInt8], _ log: inout SegmentLog) -> [CheckpointOutput] {
-        guard let open = writer else { preconditionFailure("no checkpoint is being written") }
+        guard let index = writer?.blocks.count else {
+            preconditionFailure("no checkpoint is being written")
+        }
         writer?.blocks.append(CheckpointPlan.Block(block))
+        return write(block[...], asBlock: index, &log)
+    }
+
+    private mutating func write(
+        _ bytes: ArraySlice<UInt8>, asBlock index: Int, _ log: inout SegmentLog
+    ) -> [CheckpointOutput] {
+        guard let number = writer?.number, let file = writer?.file else { return [] }
         writer?.inFlight += 1
-        let rest = block.count % Limits.groupAlignment
+        let rest = bytes.count % Limits.groupAlignment
         let padding = [UInt8](repeating: 0, count: rest == 0 ? 0 : Limits.groupAlignment - rest)
         return [
             .disk(
                 .write(
-                    issue(.write(.block, open.number), &log), .checkpoint(open.file),
-                    offset: (open.blocks.count + 1) * CheckpointManifest.stride,
-                    pieces: [block[...], padding[...]].filter { !$0.isEmpty }, durable: false))
+                    issue(.write(.block, number), &log), .checkpoint(file),
+                    offset: (index + 1) * CheckpointManifest.stride,
+                    pieces: [bytes, padding[...]].filter { !$0.isEmpty },
+                    durable: (index + 1).isMultiple(of: Self.blocksPerSync)))
         ]
     }
 
