@@ -79,8 +79,7 @@ func fullMemory() throws {
 func largestCheckpoint() {
     var watch = MemoryWatch()
     func shortage(percent: Int, bytes: UInt64) -> SpaceFacts.Shortage? {
-        let blocks = CheckpointPlan.blockBound * percent / 100
-        _ = watch.observe(memoryPercent: 10, blocks: blocks, bytes: bytes)
+        _ = watch.observe(memoryPercent: 10, checkpointPercent: percent, bytes: bytes)
         return watch.shortage
     }
     #expect(shortage(percent: 79, bytes: 1_000) == nil)

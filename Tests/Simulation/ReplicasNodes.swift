@@ -106,12 +106,14 @@ extension ReplicasScenario {
 }
 
 extension MasterConfiguration {
-    /// Every other run of a master spreads its rounds over several turns, as in a large cell.
-    /// The metadata archive gets frequent checkpoints.
+    /// Every other run of a master spreads its rounds over several turns, and gives its checkpoints
+    /// the large form, as in a large cell. The metadata archive gets frequent checkpoints.
     func alternatingRounds(run: Int) -> MasterConfiguration {
         var configuration = self
         configuration.archiveLogBytes = 4 << 10
-        if run % 2 == 1 { configuration.smallCellDisks = 0 }
+        if run % 2 == 1 {
+            (configuration.smallCellDisks, configuration.smallCheckpointBlocks) = (0, 0)
+        }
         return configuration
     }
 }

@@ -64,8 +64,12 @@ package struct CheckpointPlan: Hashable, Sendable {
     package var head: [UInt8]
     package var blocks: [Block]
 
-    /// Blocks of the largest plan: it fits in one block itself.
-    package static let blockBound = 50_000
+    /// A plan of this many blocks fits in one block itself. A larger one needs
+    /// `Feature.largeCheckpoints`.
+    package static let smallBound = 50_000
+    /// The blocks of the largest plan, which describes 4 TiB, and an upper bound for its size.
+    package static let blockBound = 1 << 22
+    package static let byteBound = blockBound * 20 + 2 * headBound
     private static let version: UInt16 = 2
     private static let headBound = 8 << 10
 

@@ -241,7 +241,7 @@ package struct AdminClient: Sendable {
         while true {
             let query = Query.part(part, of: mark, offset: UInt32(bytes.count))
             let (length, page) = try metadata.ask(query, deadline(cancellation))
-            guard !page.isEmpty, length <= UInt32(Limits.checkpointBlock) else { throw .io }
+            guard !page.isEmpty, length <= part.byteBound else { throw .io }
             bytes += page
             if bytes.count >= Int(length) { return bytes }
         }

@@ -16,7 +16,7 @@ package enum MetadataItem: UInt8, Comparable {
     case archive, pinnedLayer, discardedSet
     case concurrentConversion, conversionVisit, linkConflict
     case predecessor
-    case volumeNotes, calendar, absentDisk, elections
+    case volumeNotes, calendar, absentDisk, elections, archiveChunk
 
     package static func < (left: Self, right: Self) -> Bool { left.rawValue < right.rawValue }
 }
@@ -75,11 +75,11 @@ package struct MetadataWriter: Sendable {
 
     /// Writes the next element of an array, or moves on if there is none.
     package mutating func walk<Element>(
-        _ array: [Element], _ encode: (inout ByteWriter, Element) -> Void
+        _ array: some RandomAccessCollection<Element>, _ encode: (inout ByteWriter, Element) -> Void
     ) {
         guard let stage else { return }
         guard arrayIndex < array.count else { return leave(stage) }
-        let element = array[arrayIndex]
+        let element = array[array.index(array.startIndex, offsetBy: arrayIndex)]
         write(stage) { encode(&$0, element) }
         arrayIndex += 1
     }

@@ -57,7 +57,7 @@ struct VolumeItemEncoder: Sendable {
             .reply, .holding, .server, .disk, .set, .operations, .released, .drop, .load,
             .loadedSet, .lock, .reservation, .settings, .facts, .event, .key, .restrictedSession,
             .policy, .expiredKey, .planThreshold, .archive, .pinnedLayer, .predecessor,
-            .discardedSet, .calendar, .absentDisk, .elections, nil:
+            .discardedSet, .calendar, .absentDisk, .elections, .archiveChunk, nil:
             preconditionFailure("not an item of volumes")
         }
     }
@@ -123,7 +123,7 @@ extension FileTree {
             .reply, .holding, .server, .disk, .set, .operations, .released, .drop, .load,
             .loadedSet, .lock, .reservation, .settings, .facts, .event, .key, .restrictedSession,
             .policy, .expiredKey, .planThreshold, .archive, .pinnedLayer, .predecessor,
-            .discardedSet, .calendar, .absentDisk, .elections:
+            .discardedSet, .calendar, .absentDisk, .elections, .archiveChunk:
             return false
         }
         return true

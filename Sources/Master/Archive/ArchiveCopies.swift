@@ -61,10 +61,12 @@ struct CheckpointCopy: Sendable {
     var stream = ArchiveStream()
     private var plan: CheckpointPlan
     private let time: Timestamp
+    private let smallBound: Int
     /// The checkpoint's encoder; nil once the final record has been appended to `stream`.
     private var encoder: CheckpointEncoder?
 
-    init(_ cell: ArchiveContext) {
+    init(_ cell: ArchiveContext, smallBound: Int) {
+        self.smallBound = smallBound
         let slot = cell.paxos.delivered
         plan = CheckpointPlan(
             slot: slot, entry: cell.paxos.hash(at: slot), head: cell.masters.bytes)
@@ -85,10 +87,19 @@ struct CheckpointCopy: Sendable {
                 now: now)
         case .end:
             encoder = nil
+            let (kind, content) = conclusion
             stream.append(
-                ArchiveRecord(archive: archive, place: place, kind: .plan, content: plan.bytes),
+                ArchiveRecord(archive: archive, place: place, kind: kind, content: content),
                 now: now)
         }
+    }
+
+    private var conclusion: (ArchiveRecord.Kind, [UInt8]) {
+        guard plan.blocks.count > smallBound else { return (.plan, plan.bytes) }
+        var writer = ByteWriter()
+        writer.put(plan.mark.root)
+        writer.append(CheckpointPlan(slot: slot, entry: plan.entry, head: plan.head).bytes)
+        return (.root, writer.bytes)
     }
 
     /// The command that records the checkpoint, once all of it is stored.

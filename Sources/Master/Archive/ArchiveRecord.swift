@@ -12,6 +12,8 @@ struct ArchiveRecord: Sendable {
         case block = 2
         /// The `CheckpointPlan`, which completes a checkpoint.
         case plan = 3
+        /// Completes a large checkpoint: its root, and its plan without the list of blocks.
+        case root = 4
     }
 
     private static let magic: UInt32 = 0x5241_4C4D  // MLAR

@@ -60,19 +60,20 @@ struct Archiver: Sendable {
             metadata: context.metadata, paxos: paxos, masters: local.roster.known, cluster: cluster,
             versions: context.versions, goal: (context.goal, cluster.goals(context).upperBound),
             checkpoint: local.checkpoints.newestSlot, logTime: context.logTime, now: context.now)
-        let effects = step(cell, leastLogBytes: local.configuration.archiveLogBytes)
+        let effects = step(cell, local.configuration)
         for (server, frame) in effects.writes { context.send(.server(server), frame) }
         if let step = effects.command { context.submit(.archive(step), for: .archive) }
     }
 
-    /// Runs one step. An archived log of up to `leastLogBytes` triggers no checkpoint by its size.
-    private mutating func step(_ cell: ArchiveContext, leastLogBytes: UInt64) -> ArchiveEffects {
+    private mutating func step(_ cell: ArchiveContext, _ options: MasterConfiguration)
+        -> ArchiveEffects
+    {
         var effects = ArchiveEffects(lastRequest: lastRequest)
         if let archive = cell.metadata.archive.id {
             placement.followLoans(of: cell.metadata.archive)
             log?.stream.settle(&placement, cell)
             checkpoint?.stream.settle(&placement, cell)
-            planCheckpoint(cell, leastLogBytes)
+            planCheckpoint(cell, options)
             planRound(cell)
             log?.produce(for: archive, cell)
             checkpoint?.produce(for: archive, now: cell.now)
@@ -101,7 +102,7 @@ struct Archiver: Sendable {
         } && placement.choose(cell) != nil
     }
 
-    private mutating func planCheckpoint(_ cell: ArchiveContext, _ leastLogBytes: UInt64) {
+    private mutating func planCheckpoint(_ cell: ArchiveContext, _ options: MasterConfiguration) {
         let state = cell.metadata.archive
         if log == nil, !state.checkpoints.isEmpty { log = LogCopy(after: state.through) }
         // Abandon a stalled checkpoint, because it keeps a copy of the metadata in memory.
@@ -115,7 +116,7 @@ struct Archiver: Sendable {
         }
         guard checkpoint == nil else { return }
         var isBroken = lacksEntries || log?.origin ?? .none > state.through
-        var isDue = state.logBytes > max(state.checkpointBytes, leastLogBytes)
+        var isDue = state.logBytes > max(state.checkpointBytes, options.archiveLogBytes)
         if cell.now >= nextReview, let newest = state.checkpoints.last {
             nextReview = cell.now + Self.reviewPause
             let needed = state.chunks(from: newest)
@@ -127,7 +128,7 @@ struct Archiver: Sendable {
         }
         guard isBroken || isDue && log?.isBetweenRounds == true, placement.choose(cell) != nil
         else { return }
-        checkpoint = CheckpointCopy(cell)
+        checkpoint = CheckpointCopy(cell, smallBound: options.smallCheckpointBlocks)
         if isBroken { log = LogCopy(after: cell.paxos.delivered) }
         log?.beginRound(through: cell.paxos.delivered, at: cell.logTime, isCheckpoint: true)
     }

@@ -48,6 +48,13 @@ package struct RecoveredState {
                     let plan = try CheckpointPlan(decoding: record.content[...])
                     return plan.blocks == blocks ? (plan, try decoder.finish()) : nil
                 }
+                if record.kind == .root {
+                    var reader = ByteReader(record.content)
+                    let root = try ShortHash(from: &reader)
+                    var plan = try CheckpointPlan(decoding: reader.take(reader.remaining))
+                    plan.blocks = blocks
+                    return plan.mark.root == root ? (plan, try decoder.finish()) : nil
+                }
                 blocks.append(CheckpointPlan.Block(record.content))
                 try decoder.add(record.content[...])
             }

@@ -48,7 +48,7 @@ struct Checkpointer: Sendable {
     private var schedule: CheckpointSchedule
     /// The last measurement, with its expiry; nil until the schedule has its minimum.
     @Indirect private var measured: (usage: CheckpointSchedule.Usage, until: Instant)?
-    private var files = CheckpointFiles()
+    private var files: CheckpointFiles
     private var inventory: DiskInventory?
     @Indirect private var loading: Loading?
     /// The state after a `checkpoint` command that was applied in this turn.
@@ -62,6 +62,7 @@ struct Checkpointer: Sendable {
     private(set) var writtenBytes: UInt64 = 0
 
     init(_ configuration: MasterConfiguration) {
+        files = CheckpointFiles(smallBound: configuration.smallCheckpointBlocks)
         schedule = CheckpointSchedule(
             entries: configuration.checkpointEntries, bytes: configuration.checkpointBytes)
     }
@@ -83,7 +84,7 @@ struct Checkpointer: Sendable {
         if writing != nil { continueWriting(&log, &context) }
         if fetch != nil { continueFetch(&log, &context) }
         // Entries are discarded once two durable checkpoints cover them (M16).
-        if files.manifests.count == 2 { log.paxos?.forget(through: files.manifests[1].plan.slot) }
+        if let slot = files.olderSlot { log.paxos?.forget(through: slot) }
         guard peers.isCheckDue(context.now), let paxos = log.paxos, !paxos.hasRot else { return }
         peers.compare(marks, paxos, quorum: masters.quorum, &context)
         guard !context.isHalted, fetch == nil, writing == nil, !files.isWriting,

@@ -40,20 +40,20 @@ struct PageServer: Sendable {
         _ page: CheckpointPage, _ files: inout CheckpointFiles, _ log: inout SegmentLog,
         _ context: inout MasterContext
     ) {
-        guard let plan = files.manifests.first(where: { $0.mark == page.mark })?.plan else {
+        guard let manifest = files.manifests.first(where: { $0.mark == page.mark }) else {
             return page.send([], &context)
         }
         var page = page
         let (block, offset) = (Int(page.part.rawValue), Int(page.offset))
         if page.part == .plan {
-            let bytes = plan.bytes
+            let bytes = manifest.planBytes
             page.length = UInt32(bytes.count)
             page.send(bytes.dropFirst(offset).prefix(Limits.frameData), &context)
         } else if reads.count < Self.readLimit,
             let read = files.read(
                 page.mark, block: block, offset: offset, length: Limits.frameData, &log)
         {
-            page.length = plan.blocks[block].length
+            page.length = manifest.plan.blocks[block].length
             reads[read.operation] = page
             context.effects.append(.disk(read))
         } else if case .client(let address) = page.receiver {

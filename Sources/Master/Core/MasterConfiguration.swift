@@ -51,6 +51,8 @@ package struct MasterConfiguration: Sendable {
     /// The maximum number of disks for which the supervisor runs a whole round in one turn.
     /// Simulations lower this limit to interleave a round's steps with other events.
     package var smallCellDisks = 16
+    /// A checkpoint with more blocks is stored and archived in the large form. Tests lower it.
+    package var smallCheckpointBlocks = CheckpointPlan.smallBound
     /// Options that the operator gave explicitly. The master warns if the policy overrides them.
     package var explicitOptions: [SeedOption] = []
 

@@ -28,10 +28,12 @@ package struct MemoryWatch: Sendable {
 
     package init() {}
 
-    /// Returns true if `isFull` has changed. `blocks` is the size of the last checkpoint, and
-    /// `bytes` is the estimated size of the metadata.
-    package mutating func observe(memoryPercent: UInt8, blocks: Int, bytes: UInt64) -> Bool {
-        let percent = max(memoryPercent, UInt8(clamping: blocks * 100 / CheckpointPlan.blockBound))
+    /// Returns true if `isFull` has changed. `checkpointPercent` compares the last checkpoint with
+    /// the largest one that the log format allows. `bytes` is the estimated size of the metadata.
+    package mutating func observe(memoryPercent: UInt8, checkpointPercent: Int, bytes: UInt64)
+        -> Bool
+    {
+        let percent = max(memoryPercent, UInt8(clamping: checkpointPercent))
         if percent >= Self.shortPercent {
             limit = limit ?? bytes
         } else if percent < Self.relievedPercent {

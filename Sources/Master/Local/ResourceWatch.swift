@@ -51,7 +51,13 @@ struct ResourceWatch: Sendable {
 
     mutating func watchMemory(checkpointBlocks blocks: Int, _ context: inout MasterContext) {
         let (bytes, percent) = (context.metadata.tree.metadataBytes, surroundings.memoryPercent)
-        guard memory.observe(memoryPercent: percent, blocks: blocks, bytes: bytes) else { return }
+        let bound =
+            context.isEnabled(.largeCheckpoints)
+            ? CheckpointPlan.blockBound : CheckpointPlan.smallBound
+        let share = blocks * 100 / bound
+        guard memory.observe(memoryPercent: percent, checkpointPercent: share, bytes: bytes) else {
+            return
+        }
         let text =
             switch memory.shortage {
             case nil: "this master has room for new files again"

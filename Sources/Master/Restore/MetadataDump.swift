@@ -90,7 +90,7 @@ package struct DumpHeader: Hashable, Sendable {
             if version != Self.version, isWhole {
                 throw DecodeError.version("dump", found: UInt64(version))
             }
-            guard isWhole, plan <= Limits.checkpointBlock else {
+            guard isWhole, plan <= CheckpointPlan.byteBound else {
                 throw DecodeError.checksum("dump")
             }
         } catch {

@@ -34,7 +34,10 @@ struct PinnedLayer: Keyed, Sendable {
 
 package struct ArchiveState: Sendable {
     /// The log gets no further chunk while the archive has this many. A checkpoint still does.
+    /// With `Feature.largeCheckpoints`, the log may have this many more than the checkpoints.
     private static let chunkLimit = 8_192
+    /// The chunks in the archive's item of a checkpoint. Each further one is an item of its own.
+    private static let chunksPerItem = 16_384
     /// Merges pause at this lag, or with this many pinned layers.
     private static let mergeLag = Interval.seconds(30)
     private static let pinLimit = 65_536
@@ -101,7 +104,7 @@ package struct ArchiveState: Sendable {
 
     /// Returns the chunks to delete, or nil if the step does not fit the state.
     fileprivate mutating func apply(
-        _ step: ArchiveStep, at position: HistoryPosition, _ time: Timestamp
+        _ step: ArchiveStep, at position: HistoryPosition, _ time: Timestamp, format: UInt16
     ) -> [ArchiveChunk]? {
         guard (id == nil) == (step == .start) else { return nil }
         switch step {
@@ -110,7 +113,7 @@ package struct ArchiveState: Sendable {
             (isEnabled, changed, behindSince) = (true, position.slot, time)
             return []
         case .allocate(let place, let set):
-            guard !place.isLog || chunks.count < Self.chunkLimit else { return nil }
+            guard !place.isLog || hasRoomForLog(format: format) else { return nil }
             defer {
                 chunks.append(ArchiveChunk(id: ChunkID(archivedAt: time), set: set, place: place))
             }
@@ -137,6 +140,13 @@ package struct ArchiveState: Sendable {
         }
     }
 
+    private func hasRoomForLog(format: UInt16) -> Bool {
+        guard chunks.count >= Self.chunkLimit else { return true }
+        let ofLog = chunks.count(where: \.place.isLog)
+        return format >= Feature.largeCheckpoints.format
+            && ofLog < chunks.count - ofLog + Self.chunkLimit
+    }
+
     private mutating func advance(by progress: ArchiveProgress) {
         loans = progress.loans
         guard progress.end > through else { return }
@@ -158,10 +168,13 @@ package struct ArchiveState: Sendable {
 
     // MARK: Checkpoints of the masters
 
-    /// Writes everything but the pins.
+    var furtherChunks: ArraySlice<ArchiveChunk> { chunks.dropFirst(Self.chunksPerItem) }
+
+    /// Writes everything but the pins and `furtherChunks`.
     func encode(into writer: inout ByteWriter) {
         writer.put(id, restoredFrom, through, changed, behindSince)
-        writer.put(checkpoints, checkpointBytes, logBytes, chunks, loans)
+        writer.put(checkpoints, checkpointBytes, logBytes)
+        writer.put(Array(chunks.prefix(Self.chunksPerItem)), loans)
     }
 
     mutating func read(_ reader: inout ByteReader, of cluster: ClusterMap) throws(DecodeError) {
@@ -171,9 +184,14 @@ package struct ArchiveState: Sendable {
             changed: reader.get(), behindSince: reader.get(), checkpoints: reader.get(),
             checkpointBytes: reader.get(), logBytes: reader.get(), chunks: reader.get(),
             loans: reader.get())
-        for chunk in chunks where !chunk.id.isArchive || cluster.set(chunk.set) == nil {
+        for chunk in exchange(&chunks, with: []) { try add(chunk, of: cluster) }
+    }
+
+    mutating func add(_ chunk: ArchiveChunk, of cluster: ClusterMap) throws(DecodeError) {
+        guard isEnabled, chunk.id.isArchive, cluster.set(chunk.set) != nil else {
             throw .invalid(field: "archive chunk", value: chunk.set.rawValue)
         }
+        chunks.append(chunk)
     }
 
     mutating func readPin(_ reader: inout ByteReader) throws(DecodeError) {
@@ -188,7 +206,9 @@ extension MasterState {
     mutating func apply(_ step: ArchiveStep) -> Outcome {
         if case .allocate(_, let set) = step, cluster.set(set) == nil { return .conflict }
         let position = HistoryPosition(restores: restore.count, slot: applied)
-        guard let unused = archive.apply(step, at: position, time) else { return .conflict }
+        guard let unused = archive.apply(step, at: position, time, format: format) else {
+            return .conflict
+        }
         for chunk in unused { deleteUncounted(LayoutChunk(chunk: chunk.id, set: chunk.set)) }
         return .done
     }

@@ -102,6 +102,7 @@ package struct CheckpointDecoder: Sendable {
         case .policy: try state.settings.readPolicy(&reader)
         case .expiredKey: try state.keys.readExpiredKey(&reader)
         case .archive: try state.archive.read(&reader, of: state.cluster)
+        case .archiveChunk: try state.archive.add(reader.get(), of: state.cluster)
         case .pinnedLayer: try state.archive.readPin(&reader)
         case .discardedSet: try state.restore.readDiscardedSet(&reader)
         case .absentDisk: try state.restore.readAbsentDisk(&reader)

@@ -101,6 +101,7 @@ package struct CheckpointEncoder: Sendable {
         case .expiredKey: writer.walk(state.keys.expiredKeys) { $1.encode(into: &$0) }
         case .archive:
             writer.writeOnce(state.archive.isEnabled ? state.archive : nil) { $1.encode(into: &$0) }
+        case .archiveChunk: writer.walk(state.archive.furtherChunks) { $1.encode(into: &$0) }
         case .pinnedLayer: writer.walk(state.archive.pins) { $1.encode(into: &$0) }
         case .discardedSet: writer.walk(state.restore.discarded) { $0.write($1.key) }
         case .absentDisk: writer.walk(state.restore.absent) { $0.write($1.key) }

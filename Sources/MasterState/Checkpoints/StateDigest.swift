@@ -40,6 +40,7 @@ extension MasterState {
         if let threshold = rebalancer.threshold { sum.add { $0.write(threshold) } }
         tree.addVolumes(to: &sum)
         if archive.isEnabled { sum.add(archive.encode) }
+        for chunk in archive.furtherChunks { sum.add(chunk.encode) }
         for pin in archive.pins { sum.add(pin.encode) }
         for set in restore.discarded { sum.add { $0.write(set.key) } }
         for predecessor in predecessors.records { sum.add(predecessor.encode) }

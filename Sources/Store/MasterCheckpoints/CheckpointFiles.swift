@@ -53,11 +53,14 @@ package struct CheckpointFiles: Sendable {
         var blocks: [CheckpointPlan.Block] = []
         var inFlight = 0
         var manifest: CheckpointManifest?
+        /// The start of the file, which is written after all blocks.
+        var head: [UInt8] = []
         var released: [UInt32] = []
     }
     /// One sync of a whole checkpoint would delay the log's syncs until the leader resigns (S11).
     private static let blocksPerSync = 16
 
+    private let smallBound: Int
     private var identity = SegmentIdentity(
         cell: CellID(high: 0, low: 0), disk: DiskID(rawValue: 0), generation: 0)
     private var operations: [DiskOperation: Purpose] = [:]
@@ -68,17 +71,22 @@ package struct CheckpointFiles: Sendable {
     private var writers = 0
     // At the start
     private var waiting = 0
+    /// The large manifests that are being read, by file.
+    private var partial: [UInt8: (header: CheckpointManifest.Header, content: [UInt8])] = [:]
     /// Not tried yet, the oldest first.
     private var found: [Kept] = []
     private var wasThere = false
     private var loading: Kept?
     private var nextBlock = 0
 
-    package init() {}
+    /// A checkpoint with more than `smallBound` blocks gets a large manifest.
+    package init(smallBound: Int = CheckpointPlan.smallBound) { self.smallBound = smallBound }
 
     /// The durable checkpoints, the newest first.
     package var manifests: [CheckpointManifest] { kept.map(\.manifest) }
     package var newestBlockCount: Int { kept.first?.manifest.plan.blocks.count ?? 0 }
+    /// The slot of the older one of two durable checkpoints.
+    package var olderSlot: Slot? { kept.count == 2 ? kept[1].manifest.plan.slot : nil }
     package var isWriting: Bool { writer != nil }
     /// Another block may be written now.
     package var hasRoom: Bool {
@@ -120,14 +128,30 @@ package struct CheckpointFiles: Sendable {
     private mutating func manifestRead(
         _ file: UInt8, _ bytes: [UInt8], _ log: inout SegmentLog
     ) -> [CheckpointOutput] {
+        let stride = CheckpointManifest.stride
+        var earlier = partial.removeValue(forKey: file)
+        earlier?.content += bytes
         do throws(DecodeError) {
-            let manifest = try CheckpointManifest(decoding: bytes, identity)
+            let header: CheckpointManifest.Header =
+                if let earlier { earlier.header } else { try .init(decoding: bytes, identity) }
+            let content =
+                earlier?.content ?? Array(bytes.dropFirst(header.offset).prefix(header.length))
+            // A short read means that the rest is missing.
+            if header.offset >= stride, content.count < header.length, bytes.count == stride {
+                partial[file] = (header, content)
+                let read = DiskEffect.read(
+                    issue(.readManifest(file), &log), .checkpoint(file),
+                    offset: header.offset + content.count,
+                    length: min(stride, header.length - content.count))
+                return [.disk(read)]
+            }
+            let manifest = try CheckpointManifest(header, content: content[...])
             found.append(Kept(file: file, manifest: manifest))
         } catch .version(let format, let found) {
             return [.failed(.version(format, found: found))]
         } catch {
             // Zeros: the first one was never finished.
-            wasThere = wasThere || bytes.isEmpty || !bytes.allSatisfy { $0 == 0 }
+            wasThere = wasThere || earlier != nil || bytes.isEmpty || !bytes.allSatisfy { $0 == 0 }
         }
         waiting -= 1
         guard waiting == 0 else { return [] }
@@ -239,9 +263,19 @@ package struct CheckpointFiles: Sendable {
         let released = log.segments.filter { $0.generation > 0 && $0.generation < before }
         let segments = log.segments.filter { $0.generation >= before }
         writer?.released = released.map(\.number)
-        writer?.manifest = CheckpointManifest(
+        guard plan.blocks.count <= CheckpointPlan.blockBound else { return giveUp(at: .manifest) }
+        let manifest = CheckpointManifest(
             plan: plan, note: note, start: LogStart(position: position, segments: segments))
-        return writer?.manifest?.isStorable == false ? giveUp(at: .manifest) : writeManifest(&log)
+        let (head, tail) = manifest.encode(identity, smallBound: smallBound)
+        writer?.manifest = manifest
+        writer?.head = head
+        var outputs: [CheckpointOutput] = []
+        let size = CheckpointManifest.stride
+        for offset in stride(from: 0, to: tail.count, by: size) {
+            let index = plan.blocks.count + offset / size
+            outputs += write(tail[offset...].prefix(size), asBlock: index, &log)
+        }
+        return outputs + writeManifest(&log)
     }
 
     /// Gives up what is being written.
@@ -258,16 +292,14 @@ package struct CheckpointFiles: Sendable {
     }
 
     private mutating func writeManifest(_ log: inout SegmentLog) -> [CheckpointOutput] {
-        guard let open = writer, open.inFlight == 0, let manifest = open.manifest else {
-            return []
-        }
+        guard let open = writer, open.inFlight == 0, open.manifest != nil else { return [] }
         writer?.inFlight = 2
         let file = DiskFile.checkpoint(open.file)
         return [
             .disk(
                 .write(
                     issue(.write(.manifest, open.number), &log), file, offset: 0,
-                    pieces: [manifest.encode(identity)[...]], durable: false)),
+                    pieces: [open.head[...]], durable: false)),
             .disk(.sync(issue(.write(.sync, open.number), &log), file)),
         ]
     }

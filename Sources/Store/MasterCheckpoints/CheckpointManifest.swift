@@ -1,12 +1,14 @@
 // The first block of a checkpoint's file (docs/FORMATS.md): what the checkpoint consists of, and
 // where in the log a start from it goes on. It is written last, so a checkpoint is there when its
-// manifest is and every block has the hash that the plan says.
+// manifest is and every block has the hash that the plan says. The content of a *large* manifest
+// does not fit its block, and follows the last block of the plan instead.
 
 package import Base
 
 /// What a checkpoint's file says of itself.
 package struct CheckpointManifest: Hashable, Sendable {
     package let plan: CheckpointPlan
+    package let planBytes: [UInt8]
     /// Of the plan.
     package let mark: CheckpointMark
     /// Bytes of the user of the log, at most `noteBound`: what it was before the records behind.
@@ -14,31 +16,23 @@ package struct CheckpointManifest: Hashable, Sendable {
     /// Where a start from this checkpoint begins to read the log.
     package var start: LogStart
 
-    static let magic: UInt32 = 0x4E53_4C4D  // MLSN
-    static let version: UInt16 = 1
-    static let headerSize = 64
     /// Bytes of the file that it has for itself; block n of the plan, from 0, is at (n + 1) times
     /// as much.
     static let stride = 1 << 20
     private static let noteBound = 1_024
-    private static let segmentBound = 4_096
+    private static let smallSegmentBound = 4_096
 
     package init(plan: CheckpointPlan, note: [UInt8], start: LogStart) {
         self.plan = plan
-        mark = plan.mark
+        planBytes = plan.bytes
+        mark = CheckpointMark(slot: plan.slot, root: ShortHash(of: planBytes))
         self.note = note
         self.start = start
     }
 
-    /// Whether the manifest fits its block, and can be decoded again.
-    var isStorable: Bool {
-        plan.blocks.count <= CheckpointPlan.blockBound && start.segments.count <= Self.segmentBound
-            && Self.headerSize + content.count <= Self.stride
-    }
-
-    private var content: ByteWriter {
-        var content = ByteWriter(capacity: 1_024 + plan.blocks.count * 20)
-        content.writeBytes(plan.bytes)
+    private var content: [UInt8] {
+        var content = ByteWriter(capacity: 1_024 + planBytes.count)
+        content.writeBytes(planBytes)
         content.writeBytes(note)
         content.write(start.position.generation)
         content.write(start.position.offset)
@@ -47,56 +41,81 @@ package struct CheckpointManifest: Hashable, Sendable {
             $0.write($1.number)
             $0.write($1.generation)
         }
-        return content
+        return content.bytes
     }
 
-    /// Header and content, padded to whole pages.
-    func encode(_ identity: SegmentIdentity) -> [UInt8] {
+    /// The start of the file, padded to whole pages, and the bytes that follow the last block. A
+    /// manifest with at most `smallBound` blocks has the form of earlier releases, if it fits.
+    func encode(_ identity: SegmentIdentity, smallBound: Int) -> (head: [UInt8], tail: [UInt8]) {
         let content = content
-        var writer = ByteWriter(capacity: Self.headerSize + content.count)
-        writer.write(Self.magic)
-        writer.write(Self.version)
+        let isLarge =
+            plan.blocks.count > smallBound || start.segments.count > Self.smallSegmentBound
+            || Header.size + content.count > Self.stride
+        var writer = ByteWriter(capacity: Limits.groupAlignment)
+        writer.write(Header.magic)
+        writer.write(isLarge ? Header.largeVersion : Header.smallVersion)
         writer.write(0 as UInt16)
         writer.write(identity.cell)
         writer.write(identity.disk)
         writer.write(plan.slot)
         writer.write(UInt32(content.count))
-        writer.write(Checksum(of: content.bytes).value)
-        writer.appendZeros(Self.headerSize - 4 - writer.count)
+        writer.write(Checksum(of: content).value)
+        writer.write(UInt32(isLarge ? plan.blocks.count : 0))
+        writer.appendZeros(Header.size - 4 - writer.count)
         writer.write(Checksum(of: writer.bytes).value)
-        writer.append(content.bytes)
+        if !isLarge { writer.append(content) }
         writer.pad(to: Limits.groupAlignment)
-        precondition(writer.count <= Self.stride, "a checkpoint of too many blocks")
-        return writer.bytes
+        return (writer.bytes, isLarge ? content : [])
     }
 
-    /// Errors: checksum for a damaged or foreign one, version for another release's.
-    init(decoding bytes: [UInt8], _ identity: SegmentIdentity) throws(DecodeError) {
-        let header = bytes.prefix(Self.headerSize)
-        var reader = try openHeader(
-            header, "checkpoint", size: Self.headerSize, magic: Self.magic, version: Self.version)
-        _ = try reader.read(UInt16.self)
-        let cell = try reader.read(UInt64.self)
-        let disk = try reader.read(DiskID.self)
-        guard cell == identity.cell, disk == identity.disk else { throw .checksum("checkpoint") }
-        let slot = try reader.read(Slot.self)
-        let length = Int(try reader.read(UInt32.self))
-        let checksum = try reader.read(UInt32.self)
-        guard length <= bytes.count - Self.headerSize else { throw .truncated }
-        let content = bytes[Self.headerSize..<Self.headerSize + length]
-        guard Checksum(of: content).value == checksum else { throw .checksum("checkpoint") }
+    init(_ header: Header, content: ArraySlice<UInt8>) throws(DecodeError) {
+        guard content.count == header.length else { throw .truncated }
+        guard Checksum(of: content) == header.checksum else { throw .checksum("checkpoint") }
         var items = ByteReader(content)
-        plan = try CheckpointPlan(decoding: try items.readBytes(bound: Self.stride))
-        mark = plan.mark
-        note = Array(try items.readBytes(bound: Self.noteBound))
+        let plan = try CheckpointPlan(decoding: items.readBytes(bound: CheckpointPlan.byteBound))
+        let note = Array(try items.readBytes(bound: Self.noteBound))
         let position = LogPosition(
             generation: try items.read(), offset: try items.read(), number: try items.read())
-        let segments = try items.readList(bound: Self.segmentBound) {
-            (reader) throws(DecodeError) in
+        let segments = try items.readList(bound: items.remaining) { (reader) throws(DecodeError) in
             LogSegment(number: try reader.read(), generation: try reader.read())
         }
-        start = LogStart(position: position, segments: segments)
         try items.finish()
-        guard plan.slot == slot else { throw .invalid(field: "slot", value: slot.rawValue) }
+        guard plan.slot == header.slot else {
+            throw .invalid(field: "slot", value: header.slot.rawValue)
+        }
+        self.init(plan: plan, note: note, start: LogStart(position: position, segments: segments))
+    }
+
+    /// The first bytes of a file, which locate and protect the manifest's content.
+    struct Header: Hashable, Sendable {
+        fileprivate static let magic: UInt32 = 0x4E53_4C4D  // MLSN
+        fileprivate static let smallVersion: UInt16 = 1
+        fileprivate static let largeVersion: UInt16 = 2
+        fileprivate static let size = 64
+
+        fileprivate let slot: Slot
+        fileprivate let checksum: Checksum
+        /// The position of the content in the file.
+        let offset: Int
+        let length: Int
+
+        /// Errors: checksum for a damaged or foreign one, version for another release's.
+        init(decoding bytes: [UInt8], _ identity: SegmentIdentity) throws(DecodeError) {
+            var version = ByteReader(bytes.dropFirst(4))
+            let isLarge = try version.read(UInt16.self) == Self.largeVersion
+            var reader = try openHeader(
+                bytes.prefix(Self.size), "checkpoint", size: Self.size, magic: Self.magic,
+                version: isLarge ? Self.largeVersion : Self.smallVersion)
+            _ = try reader.read(UInt16.self)
+            let (cell, disk) = (try reader.read(UInt64.self), try reader.read(DiskID.self))
+            guard cell == identity.cell, disk == identity.disk else {
+                throw .checksum("checkpoint")
+            }
+            slot = try reader.read()
+            length = try reader.readCount(bound: 2 * CheckpointPlan.byteBound)
+            checksum = Checksum(value: try reader.read())
+            let blocks = try reader.readCount(bound: CheckpointPlan.blockBound)
+            offset = isLarge ? (blocks + 1) * CheckpointManifest.stride : Self.size
+        }
     }
 }

@@ -52,8 +52,8 @@ package enum CheckpointMessage: Hashable, Sendable {
             let part = CheckpointPart(rawValue: try reader.read())
             let offset = try reader.read(UInt32.self)
             let length = try reader.read(UInt32.self)
-            guard Int(length) <= Limits.diskWrite, Int(offset) + frame.payload.count <= Int(length)
-            else { throw .oversize(count: Int(length), bound: Limits.diskWrite) }
+            guard Int(length) <= part.byteBound, Int(offset) + frame.payload.count <= Int(length)
+            else { throw .oversize(count: Int(length), bound: part.byteBound) }
             self = .page(mark, part, offset: offset, length: length, frame.payload)
         case 3: self = .gone(mark)
         case 4: self = .due(after: mark)
@@ -71,4 +71,6 @@ package struct CheckpointPart: Identifier {
     package init(rawValue: UInt32) { self.rawValue = rawValue }
     /// What the blocks are.
     package static let plan = CheckpointPart(rawValue: .max)
+
+    package var byteBound: Int { self == .plan ? CheckpointPlan.byteBound : Limits.diskWrite }
 }
