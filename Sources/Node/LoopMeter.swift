@@ -75,6 +75,7 @@ struct LoopMeter {
             Measure(.refused, transport.refusedHandshakes),
             Measure(.received, transport.received), Measure(.sent, transport.sent),
             Measure(.diskSyncs, syncs),
+            Measure(.busyTime, UInt64(Measure.threadBusyTime.nanoseconds)),
         ]
         let times = zip(RequestNames.all, requests).compactMap { name, times in
             times.map { Measure(.requests, $0, MeasureLabel("operation", name)) }

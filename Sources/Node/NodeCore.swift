@@ -37,6 +37,8 @@ package struct NodeSurroundings: Hashable, Sendable {
     package var connections: ConnectionCounts
     /// The resident memory of this process, as a share of the host's memory or the cgroup's limit.
     package var memoryPercent: UInt8 = 0
+    /// `LoopLoad.sustainedPercent` of the event loop.
+    package var busyPercent: UInt8 = 0
     /// Fingerprints of the cell keys that this process accepts, newest first.
     package var keys: [UInt64] = []
     /// Connected masters and chunk servers that accept two cell keys. Only masters receive it.

@@ -102,6 +102,7 @@ package final class NodeLoop: LinkOwner, @unchecked Sendable {
     private var clients: [ConnectionID: Link] = [:]
     private var budget = ClientBudget()
     private var meter = LoopMeter()
+    private var load = LoopLoad()
     /// The links to flush at the end of the turn, in order of their first frame.
     private var unflushed: [Link] = []
     private var admission: Admission
@@ -304,6 +305,8 @@ extension NodeLoop {
             badFrames: counts.badFrames, refused: counts.refusedHandshakes)
         surroundings.memoryPercent = UInt8(
             clamping: Measure.residentBytes * 100 / max(1, Hardware.memory))
+        load.observe(busy: Measure.threadBusyTime, now: now)
+        surroundings.busyPercent = load.sustainedPercent
         surroundings.keys = dialer.credentials.keys.fingerprints
         if hosts.isReportDue(now: now) { reportHost() }
         hosts.expire(now: now)

@@ -47,6 +47,14 @@ import Wire
         return HostFault(role: .chunkServer, node: 200 + server, report: report, skew: skew)
     }
 
+    @Test("A leader that stays above 70 % is reported, with a remedy")
+    func busyLeader() throws {
+        #expect(try report(HostFacts(busyPercent: 70)).level == .ok)
+        let busy = try report(HostFacts(busyPercent: 71))
+        #expect(busy.level == .warning && busy.text.contains("martlet top"))
+        #expect(busy.text.contains("LEADER_BUSY: master 1, the leader, was busy for at least 71 %"))
+    }
+
     @Test("The wrong clock is the one that differs from most others")
     func clocks() throws {
         let one = try report(HostFacts(faults: [fault(2, skew: -7_200)])).text

@@ -226,6 +226,9 @@ struct HealthText {
                 + Self.lossAdvice
         case .diskUnused: return "correct that, or omit the --disk; then restart the server"
         case .noInodes: return "remove other programs' files from that file system (df -i)"
+        case .leaderBusy:
+            return "find the busiest clients with martlet top; give the masters a faster core of "
+                + "their own, or move some directories to a second cell"
         case .clockSkew:
             return "find the wrong clock with date, and enable NTP (timedatectl set-ntp true)"
         case .serverFlapping:

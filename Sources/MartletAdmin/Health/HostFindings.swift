@@ -28,6 +28,7 @@ extension CellOverview {
                 fault(of: $0, "cannot create files, because its file system has no free inode")
             }
         case .clockSkew: clockFaults
+        case .leaderBusy: loadFaults
         case .mastersRolledBack where hosts?.hasLostEntries == true:
             [
                 HealthFault(
@@ -49,6 +50,18 @@ extension CellOverview {
             }
         default: []
         }
+    }
+
+    private var loadFaults: [HealthFault] {
+        guard let percent = hosts?.busyPercent, percent > 70,
+            let leader = status.masters.first(where: \.isLeader)
+        else { return [] }
+        return [
+            HealthFault(
+                subjects: ["master \(leader.id)"],
+                text: "master \(leader.id), the leader, was busy for at least \(percent) % of each "
+                    + "of the last five minutes")
+        ]
     }
 
     private var faultsByProcess: [HostFault] {

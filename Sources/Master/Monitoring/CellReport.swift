@@ -181,7 +181,8 @@ package struct CellReport {
         return HostFacts(
             releases: releases, faults: hostFaults, outdatedDisks: cluster.outdatedDisks,
             blockingClients: leader.blockers.sessions,
-            hasLostEntries: leader.rollback.hasLostEntries)
+            hasLostEntries: leader.rollback.hasLostEntries,
+            busyPercent: local.resources.surroundings.busyPercent)
     }
 
     /// The disks of a process share a clock and a list of unused disks, so one stands for all.

@@ -187,6 +187,7 @@ package struct HealthFinding: Hashable, Sendable {
         case clientBlocksOthers = "CLIENT_BLOCKS_OTHERS"
         case clientLostWrites = "CLIENT_LOST_WRITES"
         case clockSkew = "CLOCK_SKEW"
+        case leaderBusy = "LEADER_BUSY"
         case archiveBehind = "ARCHIVE_BEHIND"
         case keyRotationUnfinished = "KEY_ROTATION_UNFINISHED"
         case keyExpiring = "KEY_EXPIRING"

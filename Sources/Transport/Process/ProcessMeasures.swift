@@ -1,6 +1,6 @@
 // What the kernel knows of this process.
 
-import Base
+package import Base
 import Glibc
 import Platform
 package import Wire
@@ -24,6 +24,14 @@ extension Measure {
         // Pages: all, and those in memory.
         let pages = read("/proc/self/statm").split(separator: " ").dropFirst().first
         return (pages.flatMap { UInt64($0) } ?? 0) * UInt64(sysconf(Int32(_SC_PAGESIZE)))
+    }
+
+    /// The time for which the calling thread has run, or has waited for a CPU.
+    package static var threadBusyTime: Interval {
+        // The second field is the wait. A kernel without CONFIG_SCHED_INFO lacks the file.
+        let wait = read("/proc/thread-self/schedstat").split(separator: " ").dropFirst().first
+        let waited = wait.flatMap { Int64($0) } ?? 0
+        return Interval(nanoseconds: readClock(CLOCK_THREAD_CPUTIME_ID) + waited)
     }
 
     /// Nanoseconds since 1970.

@@ -87,22 +87,26 @@ package struct HostFacts: Hashable, Listed {
     package var blockingClients: [SessionID]
     /// The masters' log has gone back in time (M22).
     package var hasLostEntries: Bool
+    /// The busy share that the leader's event loop has reached in each of the last five minutes.
+    package var busyPercent: UInt8
 
     package init(
         releases: [OlderRelease] = [], faults: [HostFault] = [], outdatedDisks: [DiskID] = [],
-        blockingClients: [SessionID] = [], hasLostEntries: Bool = false
+        blockingClients: [SessionID] = [], hasLostEntries: Bool = false, busyPercent: UInt8 = 0
     ) {
-        self.hasLostEntries = hasLostEntries
+        (self.hasLostEntries, self.busyPercent) = (hasLostEntries, busyPercent)
         self.releases = Array(releases.prefix(Self.releaseLimit))
         self.faults = Array(faults.prefix(Self.faultLimit))
         self.outdatedDisks = Array(outdatedDisks.prefix(Self.faultLimit))
         self.blockingClients = Array(blockingClients.prefix(Self.faultLimit))
     }
     package static let fields = Fields(
-        "host facts", Self.init(releases:faults:outdatedDisks:blockingClients:hasLostEntries:),
+        "host facts",
+        Self.init(releases:faults:outdatedDisks:blockingClients:hasLostEntries:busyPercent:),
         Field("older releases", \.releases, .list(.row, atMost: releaseLimit)),
         Field("faults", \.faults, .list(.row, atMost: faultLimit)),
         Field("outdated disks", \.outdatedDisks, .list(.id, atMost: faultLimit)),
         Field("blocking clients", \.blockingClients, .list(.id, atMost: faultLimit)),
-        Field("the log has lost entries", \.hasLostEntries, .flag))
+        Field("the log has lost entries", \.hasLostEntries, .flag),
+        Field("busy percentage of the leader", \.busyPercent, .integer))
 }

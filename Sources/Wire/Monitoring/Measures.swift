@@ -11,6 +11,7 @@ package enum MeasureName: String, Hashable, Sendable, CaseIterable {
     // Every server
     case requests = "martlet_request_seconds"
     case diskSyncs = "martlet_disk_sync_seconds"
+    case busyTime = "martlet_loop_busy_seconds_total"
     case received = "martlet_received_bytes_total"
     case sent = "martlet_sent_bytes_total"
     case connections = "martlet_connections"
@@ -111,6 +112,7 @@ package enum MeasureName: String, Hashable, Sendable, CaseIterable {
         switch self {
         case .requests: "Time from a client's request to its first answer, by operation."
         case .diskSyncs: "Latency of disk syncs."
+        case .busyTime: "Time in which the event loop ran or waited for a CPU."
         case .received: "Bytes received on all connections."
         case .sent: "Bytes sent on all connections."
         case .connections: "Open inbound connections."
