@@ -106,14 +106,15 @@ extension ReplicasScenario {
 }
 
 extension MasterConfiguration {
-    /// Every other run of a master spreads its rounds over several turns, and gives its checkpoints
-    /// the large form, as in a large cell. The metadata archive gets frequent checkpoints.
+    /// Every other run of a master acts as in a large cell: it spreads its rounds and its replies
+    /// over several turns, and its checkpoints have the large form. The metadata archive gets
+    /// frequent checkpoints.
     func alternatingRounds(run: Int) -> MasterConfiguration {
         var configuration = self
         configuration.archiveLogBytes = 4 << 10
-        if run % 2 == 1 {
-            (configuration.smallCellDisks, configuration.smallCheckpointBlocks) = (0, 0)
-        }
+        guard run % 2 == 1 else { return configuration }
+        (configuration.smallCellDisks, configuration.smallCheckpointBlocks) = (0, 0)
+        configuration.queriesPerTurn = 1
         return configuration
     }
 }

@@ -10,6 +10,8 @@ package enum ScenarioName: String, CaseIterable, Sendable {
     case masters
     /// The hazards of the leader lease. The seed selects a story.
     case lease
+    /// More requests than the leader can serve. The seed selects their kind.
+    case overload
     /// Chunk servers with their masters and clients.
     case replicas
     /// The same on disks that get full.
@@ -114,6 +116,7 @@ package func simulate(
         case .log: LogScenario(random: &random)
         case .masters: MastersScenario(random: &random)
         case .lease: LeaseScenario(seed: seed, random: &random)
+        case .overload: OverloadScenario(seed: seed, random: &random)
         case .replicas: ReplicasScenario(isFull: false, random: &random)
         case .full: ReplicasScenario(isFull: true, random: &random)
         case .gray: GrayScenario(random: &random)

@@ -254,6 +254,13 @@ private func expectNoFailure(
             ])
     }
 
+    @Test("An overloaded leader keeps leading, serves a quiet client and finishes its checkpoint")
+    func overload() async throws {
+        try await expectNoFailure(
+            "overload", from: 0, count: 80, batch: 4,
+            probes: ["creates", "journals", "lookups", "listings"])
+    }
+
     @Test("Small writes and reads after a snapshot take the designed requests, and lose nothing")
     func overlays() async throws {
         try await expectNoFailure(

@@ -53,6 +53,8 @@ package struct MasterConfiguration: Sendable {
     package var smallCellDisks = 16
     /// A checkpoint with more blocks is stored and archived in the large form. Tests lower it.
     package var smallCheckpointBlocks = CheckpointPlan.smallBound
+    /// The number of small queries that the leader answers in one turn (M24). Simulations lower it.
+    package var queriesPerTurn = 1_024
     /// Options that the operator gave explicitly. The master warns if the policy overrides them.
     package var explicitOptions: [SeedOption] = []
 

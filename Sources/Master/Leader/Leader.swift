@@ -17,7 +17,7 @@ import Wire
 struct Leader: Sendable {
     var clock: LeaderClock
     /// Holds queries until a quorum confirms the leadership, and changes until they are applied.
-    var requests = RequestPipeline()
+    var requests: RequestPipeline
     /// Keeps the caches, open files and locks of clients coherent.
     var sharing: Sharing
     var sessions: SessionRegistry
@@ -34,6 +34,7 @@ struct Leader: Sendable {
 
     init(_ ballot: Ballot, _ configuration: MasterConfiguration, _ context: inout MasterContext) {
         clock = LeaderClock(time: context.logTime, at: context.now)
+        requests = RequestPipeline(queriesPerTurn: configuration.queriesPerTurn)
         sharing = Sharing(term: ballot.term, grantPause: configuration.grantPause, context)
         sessions = SessionRegistry(headroom: configuration.spaceHeadroom, context)
         permits = PermitIssuer(term: ballot.term, masterSecret: configuration.secret)

@@ -12,14 +12,16 @@ import Wire
 
 struct QueryQueue: Sendable {
     /// A query counts as one unit of work, and so does each `bytesPerUnit` of its reply.
-    private static let workPerTurn = 1_024
     private static let bytesPerUnit = 512
 
+    private let workPerTurn: Int
     private var arrived: [QueuedQuery] = []
     private var reads: [(tag: PaxosTag, queries: [QueuedQuery], isConfirmed: Bool)] = []
     private var ready = FairQueue<QueuedQuery>()
     private var shares = TenantShares()
     private var work = 0
+
+    init(workPerTurn: Int) { self.workPerTurn = workPerTurn }
 
     /// Whether queries wait only for another turn.
     var hasBacklog: Bool { !ready.isEmpty }
@@ -31,7 +33,7 @@ struct QueryQueue: Sendable {
 
     /// Counts a query that is answered on arrival. Returns false if it must be queued instead.
     mutating func bypass() -> Bool {
-        guard ready.isEmpty, work < Self.workPerTurn else { return false }
+        guard ready.isEmpty, work < workPerTurn else { return false }
         work += 1
         return true
     }
@@ -96,7 +98,7 @@ struct QueryQueue: Sendable {
 
     /// The next query to answer in this turn.
     mutating func takeReady() -> QueuedQuery? {
-        guard work < Self.workPerTurn, let query = ready.popFirst() else { return nil }
+        guard work < workPerTurn, let query = ready.popFirst() else { return nil }
         work += 1
         shares.add(-1, to: query.request.tenant)
         return query

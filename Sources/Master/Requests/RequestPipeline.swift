@@ -25,7 +25,7 @@ struct RequestPipeline: Sendable {
     /// turn may have to apply them all (M24).
     private static let workInFlight = 1_024
 
-    var queries = QueryQueue()
+    var queries: QueryQueue
     /// The changes that are deferred while clients may hold leases from an earlier leader.
     private var deferred = FairQueue<QueuedChange>()
     private var changes = FairQueue<QueuedChange>()
@@ -39,6 +39,8 @@ struct RequestPipeline: Sendable {
     private(set) var lastApplied = PaxosTag(rawValue: 0)
     /// The tag of the last proposed entry with a removal or a delegation. Later opens wait for it.
     private(set) var lastRemoval = PaxosTag(rawValue: 0)
+
+    init(queriesPerTurn: Int) { queries = QueryQueue(workPerTurn: queriesPerTurn) }
 
     var lastProposed: PaxosTag { entries.last?.tag ?? lastApplied }
     var wakeTime: Instant { queries.hasBacklog ? .zero : parked.wakeTime }
