@@ -182,15 +182,18 @@ package enum BlockCodec {
         var pages: [UInt32] = []
         pages.reserveCapacity(Extent.pageCount(start: place.start, length: length))
         var offset = 0
+        var whole = Checksum(value: 0)
         while offset < content.count {
             let end = pageEnd(after: offset, start: Int(place.start), count: content.count)
-            pages.append(
-                Checksum(of: UnsafeRawBufferPointer(rebasing: content[offset..<end])).value)
+            let page = UnsafeRawBufferPointer(rebasing: content[offset..<end])
+            let sum = Checksum(of: page)
+            pages.append(sum.value)
+            if codec == .raw { whole = offset == 0 ? sum : whole.extended(by: page, checksum: sum) }
             offset = end
         }
         return Extent(
             chunk: place.chunk, block: place.block, start: place.start, length: length,
-            codec: codec, stored: payload.withUnsafeBytes { Checksum(of: $0) }, pages: pages,
+            codec: codec, stored: codec == .raw ? whole : Checksum(of: payload), pages: pages,
             fileEnd: place.fileEnd, modified: place.modified, payload: payload)
     }
 

@@ -37,6 +37,7 @@ func extent(
             let bytes = content(length, &random)
             let made = extent(bytes, start: start)
             #expect(try BlockCodec.decode(made) == bytes)
+            #expect(made.stored == Checksum(of: made.payload))
             #expect(made.payload.count <= length)
             #expect(made.codec == .raw || made.payload.count <= length - length / 8)
             #expect(made.codec == .raw || length >= BlockCodec.smallestCompressed)
