@@ -7,15 +7,17 @@ import Glibc
 
 /// Use a `Monitor` instead if threads wait for the state to change.
 @usableFromInline package struct Locked<State>: ~Copyable, @unchecked Sendable {
-    @usableFromInline let mutex = ThreadMutex()
-    /// Guarded by `mutex`.
-    @usableFromInline let state = UnsafeMutablePointer<State>.allocate(capacity: 1)
+    @usableFromInline let mutex: ThreadMutex
+    /// Guarded by `mutex`, and stored in its allocation.
+    @usableFromInline let state: UnsafeMutablePointer<State>
 
-    @inlinable package init(_ initial: State) { state.initialize(to: initial) }
-    @inlinable deinit {
-        state.deinitialize(count: 1)
-        state.deallocate()
+    @inlinable package init(_ initial: State) {
+        let mutex = ThreadMutex(extraBytes: MemoryLayout<State>.stride)
+        state = mutex.extra.bindMemory(to: State.self, capacity: 1)
+        state.initialize(to: initial)
+        self.mutex = mutex
     }
+    @inlinable deinit { state.deinitialize(count: 1) }
 
     @inlinable package func withLock<Result, Failure: Error>(
         _ body: (inout State) throws(Failure) -> Result
@@ -28,9 +30,25 @@ import Glibc
 
 /// A pthread mutex, which must keep its address.
 @usableFromInline struct ThreadMutex: ~Copyable {
-    let address = UnsafeMutablePointer<pthread_mutex_t>.allocate(capacity: 1)
+    /// No Swift type has a stricter alignment.
+    private static var alignment: Int { 16 }
+    private static var size: Int {
+        (MemoryLayout<pthread_mutex_t>.size + alignment - 1) & -alignment
+    }
 
-    init() { pthread_mutex_init(address, nil) }
+    let address: UnsafeMutablePointer<pthread_mutex_t>
+    /// The owner's bytes.
+    @usableFromInline var extra: UnsafeMutableRawPointer {
+        UnsafeMutableRawPointer(address) + Self.size
+    }
+
+    @usableFromInline init(extraBytes: Int = 0) {
+        address = UnsafeMutableRawPointer.allocate(
+            byteCount: Self.size + extraBytes, alignment: Self.alignment
+        )
+        .bindMemory(to: pthread_mutex_t.self, capacity: 1)
+        pthread_mutex_init(address, nil)
+    }
     deinit {
         pthread_mutex_destroy(address)
         address.deallocate()

@@ -38,6 +38,10 @@ package struct CallFlags: OptionSet, Sendable {
 
     package let rawValue: UInt8
     package init(rawValue: UInt8) { self.rawValue = rawValue }
+    /// Replaces the default, which is not specialized and is slow.
+    package init(arrayLiteral members: Self...) {
+        self.init(rawValue: members.reduce(0) { $0 | $1.rawValue })
+    }
 }
 
 package final class KernelFiles: Sendable {

@@ -39,7 +39,7 @@ final class RemovalTracker: Sendable {
     init(_ fileSystem: FileSystem) { self.fileSystem = fileSystem }
 
     func noteCreation(of name: [UInt8], in directory: InodeID, by request: FuseRequest) {
-        let isTemporary = fileSystem.mayKeepDeleted(directory) && TemporaryKind(name: name) != nil
+        let isTemporary = TemporaryKind(name: name) != nil && fileSystem.mayKeepDeleted(directory)
         let creator = isTemporary ? process(of: request) : nil
         let thread = request.thread
         state.withLock { state in

@@ -170,19 +170,24 @@ package struct DelegatedTree: Sendable {
         guard serves(inode), let home = tree.home(of: inode), !closed.contains(home) else {
             return nil
         }
-        delegations[home]?.users += 1
+        updateDelegation(home) { $0.users += 1 }
         return home
     }
     /// Unpins a directory. `ttl` is the TTL of the reply that the call gave to the kernel.
     package mutating func leave(
         _ directory: InodeID, now: Instant, ttl: Interval = .zero
     ) {
-        delegations[directory]?.users -= 1
+        updateDelegation(directory) { $0.users -= 1 }
         if ttl > .zero { extendCache(of: directory, to: now + ttl + Self.tick) }
     }
     private mutating func extendCache(of directory: InodeID, to end: Instant) {
-        guard let cachedUntil = delegations[directory]?.cachedUntil else { return }
-        delegations[directory]?.cachedUntil = max(cachedUntil, end)
+        updateDelegation(directory) { $0.cachedUntil = max($0.cachedUntil, end) }
+    }
+    /// An update through the dictionary's subscript would allocate coroutine frames.
+    mutating func updateDelegation(_ directory: InodeID, _ change: (inout Delegation) -> Void) {
+        guard var delegation = delegations[directory] else { return }
+        change(&delegation)
+        delegations.updateValue(delegation, forKey: directory)
     }
     /// The kernel cache TTL: an eighth of the delegation's age, which bounds the share of time
     /// that a writer on another client can lose to it. Nil if that is less than a tick.

@@ -62,11 +62,7 @@ extension DelegatedTree: KnownNames {
         guard serves(inode) else { return false }
         let home = delegationUnit(over: inode)
         guard !closed.contains(home) else { return false }
-        // An update in place would allocate a coroutine frame.
-        if var delegation = delegations[home] {
-            delegation.expiry = now + Self.idle
-            delegations.updateValue(delegation, forKey: home)
-        }
+        updateDelegation(home) { $0.expiry = now + Self.idle }
         return true
     }
 
