@@ -24,7 +24,7 @@ package struct Command: Hashable, Sendable {
     }
 
     /// The kinds of command. Each comment ends with the possible outcomes.
-    package enum Action: Hashable, Sendable {
+    package indirect enum Action: Hashable, Sendable {
         /// A client's numbered change with the leader's additions, executed at most once (M12). ->
         /// see `Change`
         case client(

@@ -20,10 +20,21 @@ struct ClientBudget {
     }
     private struct Account {
         /// The number of the client key; 0 for the cell key.
-        var key: UInt64
-        var recent: [UInt64: Request] = [:]
-        var older: [UInt64: Request] = [:]
-        var count: Int { recent.count + older.count }
+        let key: UInt64
+        var requests: [RequestNumber: Request] = [:]
+        var bytes = 0
+
+        /// Returns the change of `bytes`.
+        mutating func add(_ request: Request, as number: RequestNumber) -> Int {
+            let growth = request.size - (requests.updateValue(request, forKey: number)?.size ?? 0)
+            bytes += growth
+            return growth
+        }
+        mutating func remove(_ number: RequestNumber) -> Request? {
+            guard let request = requests.removeValue(forKey: number) else { return nil }
+            bytes -= request.size
+            return request
+        }
     }
     /// The length of a generation.
     private static let generation = Interval.seconds(30)
@@ -32,62 +43,62 @@ struct ClientBudget {
     private var heldSince: [ConnectionID: Instant] = [:]
     private var accounts: [ConnectionID: Account] = [:]
     private var generationEnd = Instant.zero
-    /// The size of all unanswered requests.
-    private var shares = TenantShares()
-    private var bytesOfKeys = 0
+    /// The size of all unanswered requests, and of those of each client key.
+    private var total = 0
+    private var keys = TenantShares()
 
-    /// Counts a new request.
-    mutating func add(_ frame: Frame, from connection: ConnectionID, key: UInt64, at now: Instant) {
-        guard frame.request != 0 else { return }
+    /// Counts a new request. Returns true if its client must now be held back.
+    mutating func add(_ frame: Frame, from connection: ConnectionID, key: UInt64, at now: Instant)
+        -> Bool
+    {
+        guard frame.request != 0 else { return isOver || isOver(connection) }
         let request = Request(
             size: frame.bodyLength, number: RequestNames.number(of: frame), since: now)
-        let replaced = accounts[connection, default: Account(key: key)]
-            .recent.updateValue(request, forKey: frame.request)
-        charge(request.size - (replaced?.size ?? 0), to: connection, key: key)
+        let growth = accounts[connection, default: Account(key: key)]
+            .add(request, as: RequestNumber(rawValue: frame.request))
+        charge(growth, to: key)
+        return isOver || isOver(connection)
     }
     /// Removes and returns the request that a reply answers. Further replies to it return nil.
     mutating func answer(_ request: UInt64, of connection: ConnectionID) -> Request? {
-        guard let key = accounts[connection]?.key else { return nil }
-        let answered =
-            accounts[connection]?.recent.removeValue(forKey: request)
-            ?? accounts[connection]?.older.removeValue(forKey: request)
-        charge(-(answered?.size ?? 0), to: connection, key: key)
+        guard let index = accounts.index(forKey: connection),
+            let answered = accounts.values[index].remove(RequestNumber(rawValue: request))
+        else { return nil }
+        charge(-answered.size, to: accounts[index].value.key)
         return answered
     }
     /// Removes the requests of a closed connection.
     mutating func remove(_ connection: ConnectionID) {
         release(connection)
         guard let account = accounts.removeValue(forKey: connection) else { return }
-        charge(
-            -Self.sum(account.recent) - Self.sum(account.older), to: connection, key: account.key)
+        charge(-account.bytes, to: account.key)
     }
     /// Starts a new generation if it is due, and forgets the oldest requests.
     mutating func age(at now: Instant) {
         guard now >= generationEnd else { return }
         generationEnd = now + Self.generation
-        for connection in Array(accounts.keys) {
-            guard var account = accounts[connection] else { continue }
-            charge(-Self.sum(account.older), to: connection, key: account.key)
-            account.older = account.recent
-            account.recent = [:]
-            accounts[connection] = account
+        for (connection, account) in exchange(&accounts, with: [:]) {
+            var kept = Account(key: account.key)
+            for (number, request) in account.requests where now - request.since < Self.generation {
+                _ = kept.add(request, as: number)
+            }
+            charge(kept.bytes - account.bytes, to: account.key)
+            accounts[connection] = kept
         }
     }
     /// Whether all clients must wait.
-    var isOver: Bool { shares.total > Limits.clientBudget }
+    var isOver: Bool { total > Limits.clientBudget }
     /// Whether a client, or all clients with its key, have too many unanswered requests.
     func isOver(_ connection: ConnectionID) -> Bool {
         guard let account = accounts[connection] else { return false }
-        let tenant = Tenant(key: account.key, client: connection.rawValue)
-        return account.count >= Limits.requestsPerConnection || isOver(key: account.key)
-            || !shares.hasRoom(for: tenant, limit: Limits.clientBudget)
+        return account.requests.count >= Limits.requestsPerConnection || isOver(key: account.key)
+            || !Tenant.hasRoom(
+                holding: account.key == 0 ? account.bytes : keys[Tenant(key: account.key)],
+                total: total, limit: Limits.clientBudget)
     }
     /// Whether a client key has used its share of the budget of all client keys.
     func isOver(key: UInt64) -> Bool {
-        guard key != 0 else { return false }
-        return !Tenant.hasRoom(
-            holding: shares[Tenant(key: key)], total: bytesOfKeys,
-            limit: Limits.clientBudget / 4 * 3)
+        key != 0 && !keys.hasRoom(for: Tenant(key: key), limit: Limits.clientBudget / 4 * 3)
     }
 
     var holdsClients: Bool { !heldSince.isEmpty }
@@ -101,11 +112,8 @@ struct ClientBudget {
     }
     mutating func release(_ connection: ConnectionID) { heldSince[connection] = nil }
 
-    private mutating func charge(_ count: Int, to connection: ConnectionID, key: UInt64) {
-        shares.add(count, to: Tenant(key: key, client: connection.rawValue))
-        if key != 0 { bytesOfKeys += count }
-    }
-    private static func sum(_ requests: [UInt64: Request]) -> Int {
-        requests.values.reduce(0) { $0 + $1.size }
+    private mutating func charge(_ count: Int, to key: UInt64) {
+        total += count
+        if key != 0 { keys.add(count, to: Tenant(key: key)) }
     }
 }

@@ -6,7 +6,7 @@ import Transport
 import Wire
 
 struct LoopMeter {
-    private var requests = [Distribution?](repeating: nil, count: RequestNames.all.count)
+    private var requests = [Distribution](repeating: Distribution(), count: RequestNames.all.count)
     private var syncs = Distribution()
     /// The start time of each sync in progress.
     private var open: [DiskOperation: Instant] = [:]
@@ -25,9 +25,7 @@ struct LoopMeter {
     /// cause, at most once a second.
     mutating func answered(_ request: ClientBudget.Request, at now: Instant) -> String? {
         let time = now - request.since
-        var times = requests[request.number].take() ?? Distribution()
-        times.add(time)
-        requests[request.number] = times
+        requests[request.number].add(time)
         guard time >= Self.slow.request else { return nil }
         let name = RequestNames.all[request.number]
         guard !RequestNames.isPatient(name) else { return nil }
@@ -78,7 +76,7 @@ struct LoopMeter {
             Measure(.busyTime, UInt64(Measure.threadBusyTime.nanoseconds)),
         ]
         let times = zip(RequestNames.all, requests).compactMap { name, times in
-            times.map { Measure(.requests, $0, MeasureLabel("operation", name)) }
+            times.count == 0 ? nil : Measure(.requests, times, MeasureLabel("operation", name))
         }
         let all = ofCore + own + times + Measure.ofProcess
         guard !waiting.isEmpty else { return }

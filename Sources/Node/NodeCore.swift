@@ -13,7 +13,7 @@ package import Wire
 
 package enum NodeEvent: Hashable, Sendable {
     /// The files on the core's disk. This is always the first event.
-    case start(DiskInventory)
+    indirect case start(DiskInventory)
     case disk(DiskOperation, DiskResult)
     case frame(from: Peer, Frame)
     /// A server, or a client of an older release, has connected with this protocol version.
@@ -25,7 +25,7 @@ package enum NodeEvent: Hashable, Sendable {
     /// A request for metrics. The core answers with `measured` in the same step.
     case measure(MeasureScope)
     /// The surroundings have changed. The shell checks them about once a second.
-    case surroundings(NodeSurroundings)
+    indirect case surroundings(NodeSurroundings)
     /// This is the last step. The shell executes only its disk effects, and waits for them.
     case stop
 }

@@ -61,7 +61,7 @@ private final class Mailbox: Sendable {
 /// A running server. `start` creates one, and `stop` ends it.
 package final class NodeLoop: LinkOwner, @unchecked Sendable {
     private enum LinkUse {
-        case client(ConnectionID)
+        case client(ConnectionID, key: UInt64)
         /// An outbound connection has a lane.
         case node(PeerRoute, LaneName?)
     }
@@ -86,25 +86,28 @@ package final class NodeLoop: LinkOwner, @unchecked Sendable {
     /// Like `address`, this is set once, before `start` returns.
     private var listener: Listener?
 
-    // Only the event loop accesses the remaining fields.
+    // Only the event loop accesses the remaining fields. No access to an unchecked field calls back
+    // into the loop, so two accesses cannot overlap.
     private var core: HostedCore?
     /// Nil if the disk's threads perform all reads.
     private var reader: AsyncReader?
     private var wakeTime = Instant(nanoseconds: .max)
-    private var inbox: [NodeEvent] = []
+    @exclusivity(unchecked) private var inbox: [NodeEvent] = []
+    /// When the first request of the coming turn arrived. The others count from then too.
+    private var arrival: Instant?
     private var isTurnScheduled = false
     private var polls = PollGate()
     private var isStopped = false
     private var wake: (task: Scheduled<Void>, timer: WakeTimer)?
     private var routes: [Peer: PeerRoute] = [:]
-    private var uses: [UInt64: LinkUse] = [:]
+    @exclusivity(unchecked) private var uses: [ConnectionID: LinkUse] = [:]
     private var lastTag: UInt64 = 0
-    private var clients: [ConnectionID: Link] = [:]
-    private var budget = ClientBudget()
+    @exclusivity(unchecked) private var clients: [ConnectionID: Link] = [:]
+    @exclusivity(unchecked) private var budget = ClientBudget()
     private var meter = LoopMeter()
     private var load = LoopLoad()
     /// The links to flush at the end of the turn, in order of their first frame.
-    private var unflushed: [Link] = []
+    @exclusivity(unchecked) private var unflushed: [Link] = []
     private var admission: Admission
     private var gate = KeyGate()
     private var hosts = HostWatch()
@@ -275,6 +278,7 @@ extension NodeLoop {
         }
         let (effects, wakeTime) = core.step(inbox, time)
         inbox.removeAll(keepingCapacity: true)
+        arrival = nil
         self.wakeTime = wakeTime
         if !hasVolumes, core.hasVolumes() { closeOlderLinks() }
         for effect in effects where !isStopped { carryOut(effect, time.now) }
@@ -287,7 +291,7 @@ extension NodeLoop {
         budget.age(at: time.now)
         if budget.holdsClients || budget.isOver { holdBack() }
         scheduleWake(from: time.now)
-        polls.endTurn(after: NodeTime.current.now - time.now)
+        polls.endTurn(after: BootClock.now() - time.now)
     }
 
     /// Once a second, refreshes the surroundings and closes connections with invalid keys.
@@ -351,7 +355,7 @@ extension NodeLoop {
         let delay = max(time - now, .zero)
         let task = eventLoop.scheduleTask(in: .nanoseconds(delay.nanoseconds)) {
             self.wake = nil
-            let now = NodeTime.current.now
+            let now = BootClock.now()
             if self.wakeTime > now {
                 self.scheduleWake(from: now)
             } else {
@@ -368,7 +372,7 @@ extension NodeLoop {
 
     private func admit(client: ProvenPeer) -> Refused? {
         guard client.keyID != 0 else { return nil }
-        let now = NodeTime.current.now
+        let now = BootClock.now()
         gate.update(core?.validKeys() ?? ValidKeys(), now: now)
         return gate.refusal(of: client.keyID, from: client.host, now: now)
     }
@@ -502,8 +506,8 @@ extension NodeLoop {
     }
     private func use(_ link: Link, _ use: LinkUse) {
         lastTag += 1
-        link.tag = lastTag
-        uses[lastTag] = use
+        link.tag = ConnectionID(rawValue: lastTag)
+        uses[link.tag] = use
     }
     /// Nil for a client, which has no permanent identity.
     private static func peer(_ identity: PeerIdentity) -> Peer? {
@@ -561,7 +565,7 @@ extension NodeLoop {
 
     private func hold(_ connection: ConnectionID) {
         guard let link = clients[connection] else { return }
-        link.pause(budget.hold(connection, at: NodeTime.current.now))
+        link.pause(budget.hold(connection, at: BootClock.now()))
     }
     /// Checks again which clients must wait.
     private func holdBack() {
@@ -579,9 +583,10 @@ extension NodeLoop {
     }
     /// Drops a frame or answers it with "busy" if necessary. Returns true if it must not reach the
     /// core.
-    private func isTurnedAway(_ frame: Frame, from connection: ConnectionID, on link: Link) -> Bool
-    {
-        let isOverShare = budget.isOver(key: link.peer?.keyID ?? 0)
+    private func isTurnedAway(
+        _ frame: Frame, from connection: ConnectionID, key: UInt64, on link: Link
+    ) -> Bool {
+        let isOverShare = budget.isOver(key: key)
         guard isOverShare || budget.isHeld(connection) && !link.isPaused else { return false }
         if isOverShare { hold(connection) }
         guard let busy = frame.busy else { return isOverShare }
@@ -601,7 +606,7 @@ extension NodeLoop {
     /// process itself.
     package func admit(_ caller: ProvenPeer) -> Refused? {
         if let refusal = refusal(ofVersion: caller.version) {
-            hosts.noteRefusal(of: caller, now: NodeTime.current.now)
+            hosts.noteRefusal(of: caller, now: BootClock.now())
             return refusal
         }
         guard caller.identity.role != .client else { return admit(client: caller) }
@@ -643,7 +648,7 @@ extension NodeLoop {
             route.opened(link, lane: nil)
         } else {
             let connection = ConnectionID(rawValue: lastTag + 1)
-            use(link, .client(connection))
+            use(link, .client(connection, key: proven.keyID))
             clients[connection] = link
             if proven.version < Hello.versions.upperBound {
                 add(.connected(.client(connection), version: proven.version))
@@ -661,14 +666,12 @@ extension NodeLoop {
     /// Queues a frame for the next turn.
     package func linkReceived(_ frame: Frame, on link: Link) {
         switch uses[link.tag] {
-        case .client(let connection):
-            if isTurnedAway(frame, from: connection, on: link) { return }
-            if frame.kind == .measures, link.peer?.keyID == 0 {
-                return tellMeasures(frame.request, link)
-            }
-            budget.add(
-                frame, from: connection, key: link.peer?.keyID ?? 0, at: NodeTime.current.now)
-            if budget.isOver(connection) || budget.isOver { hold(connection) }
+        case .client(let connection, let key):
+            if isTurnedAway(frame, from: connection, key: key, on: link) { return }
+            if frame.kind == .measures, key == 0 { return tellMeasures(frame.request, link) }
+            let now = arrival ?? BootClock.now()
+            arrival = now
+            if budget.add(frame, from: connection, key: key, at: now) { hold(connection) }
             add(.frame(from: .client(connection), frame))
         case .node(let route, _) where frame.kind == .keyReport:
             receiveKeyReport(frame, from: route.peer, on: link)
@@ -697,7 +700,7 @@ extension NodeLoop {
     /// Unregisters a connection, and tells the core if it was a peer's last one.
     package func linkClosed(_ link: Link, because error: TransportError) {
         switch uses.removeValue(forKey: link.tag) {
-        case .client(let connection):
+        case .client(let connection, _):
             clients[connection] = nil
             budget.remove(connection)
             setHost(nil, of: connection)

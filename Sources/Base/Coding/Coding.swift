@@ -21,48 +21,91 @@ package enum DecodeError: Error, Hashable, Sendable {
 
 /// The name of a field or format in an error: a literal.
 package struct StaticName: Hashable, Sendable, ExpressibleByStringLiteral, CustomStringConvertible {
-    /// The name.
-    package let description: String
-    package init(stringLiteral value: StaticString) { description = value.description }
+    private let text: StaticString
+    package init(stringLiteral value: StaticString) { text = value }
+    package var description: String { text.description }
+    package static func == (left: Self, right: Self) -> Bool {
+        left.description == right.description
+    }
+    package func hash(into hasher: inout Hasher) { hasher.combine(description) }
 }
 
 /// Appends values to a byte array.
 package struct ByteWriter: Sendable {
-    /// All that was written.
-    package private(set) var bytes: [UInt8]
+    private static var largestRoom: Int { 1_024 }
+
+    /// The written bytes, followed by room. Storing into it is cheaper than appending to an array.
+    private var storage: [UInt8]
+    /// How many bytes were written.
+    package private(set) var count = 0
 
     /// An empty writer with room for so many bytes.
     package init(capacity: Int = 0) {
-        bytes = []
-        bytes.reserveCapacity(capacity)
+        storage = [UInt8](repeating: 0, count: capacity <= Self.largestRoom ? capacity : 0)
+        if capacity > Self.largestRoom { storage.reserveCapacity(capacity) }
     }
-    /// How many bytes were written.
-    package var count: Int { bytes.count }
+    /// All that was written, without a copy.
+    package var bytes: [UInt8] {
+        mutating get {
+            trim()
+            return storage
+        }
+    }
+    /// Reads all that was written. Unlike `bytes`, this keeps the room for further writes.
+    package func withBytes<Result>(_ body: (UnsafeRawBufferPointer) -> Result) -> Result {
+        storage.withUnsafeBytes { body(UnsafeRawBufferPointer(rebasing: $0[..<count])) }
+    }
     /// Empties the writer, and keeps its memory.
-    package mutating func reset() { bytes.removeAll(keepingCapacity: true) }
+    package mutating func reset() { count = 0 }
+
+    private mutating func trim() {
+        if storage.count > count { storage.removeSubrange(count..<storage.count) }
+    }
+    /// Appends bytes that exceed the room, and makes room for some more values.
+    @inline(never) private mutating func grow(by raw: UnsafeRawBufferPointer) {
+        trim()
+        count += raw.count
+        if count > storage.capacity { storage.reserveCapacity(max(count, 2 * storage.count, 480)) }
+        storage.append(contentsOf: raw)
+        storage.append(
+            contentsOf: repeatElement(0, count: min(storage.capacity - count, Self.largestRoom)))
+    }
 
     /// Writes an integer, little endian.
     package mutating func write<Value: FixedWidthInteger>(_ value: Value) {
         withUnsafeBytes(of: value.littleEndian) { appendRaw($0) }
     }
     // Unoptimized modules specialize nothing, so the usual widths have functions of their own.
-    package mutating func write(_ value: UInt8) { bytes.append(value) }
-    package mutating func write(_ value: UInt16) { append(integer: value) }
-    package mutating func write(_ value: UInt32) { append(integer: value) }
-    package mutating func write(_ value: UInt64) { append(integer: value) }
-    package mutating func write(_ value: Int64) { append(integer: value) }
-    private mutating func append<Value: FixedWidthInteger>(integer value: Value) {
-        withUnsafeBytes(of: value.littleEndian) { appendRaw($0) }
+    // Inlining them into hundreds of coders would slow the build.
+    @inline(never) package mutating func write(_ value: UInt8) { append(integer: value) }
+    @inline(never) package mutating func write(_ value: UInt16) { append(integer: value) }
+    @inline(never) package mutating func write(_ value: UInt32) { append(integer: value) }
+    @inline(never) package mutating func write(_ value: UInt64) { append(integer: value) }
+    package mutating func write(_ value: Int64) { write(UInt64(bitPattern: value)) }
+    @inline(__always) private mutating func append<Value: FixedWidthInteger & BitwiseCopyable>(
+        integer value: Value
+    ) {
+        let (start, end) = (count, count &+ MemoryLayout<Value>.size)
+        guard end <= storage.count else {
+            return grow(by: UInt64(truncatingIfNeeded: value), size: end &- start)
+        }
+        count = end
+        storage.withUnsafeMutableBytes {
+            $0.storeBytes(of: value.littleEndian, toByteOffset: start, as: Value.self)
+        }
+    }
+    @inline(never) private mutating func grow(by value: UInt64, size: Int) {
+        withUnsafeBytes(of: value.littleEndian) { grow(by: .init(rebasing: $0[..<size])) }
     }
     /// Writes an integer in as few bytes as it needs, 1 to 10: 7 bits in each, the lowest first,
     /// and the top bit where more follow (LEB128).
     package mutating func writeVarint(_ value: UInt64) {
         var rest = value
         while rest >= 0x80 {
-            bytes.append(UInt8(truncatingIfNeeded: rest) | 0x80)
+            write(UInt8(truncatingIfNeeded: rest) | 0x80)
             rest >>= 7
         }
-        bytes.append(UInt8(rest))
+        write(UInt8(rest))
     }
     /// Writes integers, little endian, without a count.
     package mutating func write(_ values: [UInt32]) {
@@ -74,7 +117,7 @@ package struct ByteWriter: Sendable {
     }
     /// Writes the integer of a name.
     package mutating func write<Value: Identifier>(_ value: Value) where Value.RawValue == UInt64 {
-        append(integer: value.rawValue)
+        write(value.rawValue)
     }
     /// Writes the integer of a name.
     package mutating func write(_ value: some Identifier) { write(value.rawValue) }
@@ -94,13 +137,16 @@ package struct ByteWriter: Sendable {
     /// Writes nanoseconds since 1970.
     package mutating func write(_ value: Timestamp) { write(value.nanoseconds) }
     /// Writes bytes as they are, without a length.
-    package mutating func append(_ raw: [UInt8]) { bytes.append(contentsOf: raw) }
+    package mutating func append(_ raw: [UInt8]) { raw.withUnsafeBytes { appendRaw($0) } }
     /// Writes bytes as they are, without a length.
-    package mutating func append(_ raw: ArraySlice<UInt8>) { bytes.append(contentsOf: raw) }
+    package mutating func append(_ raw: ArraySlice<UInt8>) { raw.withUnsafeBytes { appendRaw($0) } }
     /// Writes bytes as they are, without a length.
     package mutating func append(_ raw: some Collection<UInt8>) { append(Array(raw)) }
     /// Writes a length (32 bit) and bytes.
-    package mutating func writeBytes(_ value: [UInt8]) { writeBytes(value[...]) }
+    package mutating func writeBytes(_ value: [UInt8]) {
+        write(UInt32(value.count))
+        append(value)
+    }
     /// Writes a length (32 bit) and bytes.
     package mutating func writeBytes(_ value: ArraySlice<UInt8>) {
         write(UInt32(value.count))
@@ -111,7 +157,13 @@ package struct ByteWriter: Sendable {
         writeBytes(Array(value))
     }
     /// Writes a length (32 bit) and the UTF-8 of a text.
-    package mutating func write(_ value: String) { writeBytes(Array(value.utf8)) }
+    package mutating func write(_ value: String) {
+        var text = value
+        text.withUTF8 {
+            write(UInt32($0.count))
+            appendRaw(UnsafeRawBufferPointer($0))
+        }
+    }
     /// Writes a count (32 bit) and each element.
     package mutating func writeList<Items: Collection>(
         _ items: Items, _ each: (inout ByteWriter, Items.Element) -> Void
@@ -128,23 +180,31 @@ package struct ByteWriter: Sendable {
     }
     /// Writes so many zeros.
     package mutating func appendZeros(_ count: Int) {
-        bytes.append(contentsOf: repeatElement(0, count: count))
+        trim()
+        storage.append(contentsOf: repeatElement(0, count: count))
+        self.count += count
     }
     /// Writes zeros up to a multiple of `alignment`.
     package mutating func pad(to alignment: Int) {
-        let rest = bytes.count % alignment
-        if rest != 0 { bytes.append(contentsOf: repeatElement(0, count: alignment - rest)) }
+        let rest = count % alignment
+        if rest != 0 { appendZeros(alignment - rest) }
     }
     /// Replaces four bytes that were written before, at `offset`.
     package mutating func patch(_ value: UInt32, at offset: Int) {
+        precondition(offset + 4 <= count, "a patch beyond the written bytes")
         withUnsafeBytes(of: value.littleEndian) { raw in
-            for (index, byte) in raw.enumerated() { bytes[offset + index] = byte }
+            for (index, byte) in raw.enumerated() { storage[offset + index] = byte }
         }
     }
     /// Writes bytes as they are, without a length: what many small values were put together in
     /// first, as each write by itself takes a look at the array.
-    package mutating func appendRaw(_ raw: UnsafeRawBufferPointer) {
-        bytes.append(contentsOf: raw)
+    @inline(never) package mutating func appendRaw(_ raw: UnsafeRawBufferPointer) {
+        guard let source = raw.baseAddress, !raw.isEmpty else { return }
+        guard raw.count <= storage.count - count else { return grow(by: raw) }
+        let start = exchange(&count, with: count + raw.count)
+        storage.withUnsafeMutableBytes {
+            $0.baseAddress?.advanced(by: start).copyMemory(from: source, byteCount: raw.count)
+        }
     }
 }
 
@@ -275,6 +335,16 @@ package struct ByteReader {
     /// Reads a length (32 bit, at most `bound`) and takes so many bytes.
     package mutating func readBytes(bound: Int) throws(DecodeError) -> ArraySlice<UInt8> {
         try take(try readCount(bound: bound))
+    }
+    /// The same, but copies the bytes.
+    package mutating func readArray(bound: Int) throws(DecodeError) -> [UInt8] {
+        let count = try readCount(bound: bound)
+        guard count > 0 else { return [] }
+        guard remaining >= count else { throw .truncated }
+        let start = exchange(&position, with: position + count) - bytes.startIndex
+        return bytes.withUnsafeBufferPointer {
+            Array(UnsafeBufferPointer(rebasing: $0[start..<start + count]))
+        }
     }
     /// Reads a text of at most `bound` bytes; bad UTF-8 is an error.
     package mutating func readString(bound: Int) throws(DecodeError) -> String {

@@ -14,6 +14,10 @@
         left.key == right.key && left.client == right.client
     }
     @inlinable package func hash(into hasher: inout Hasher) { hasher.combine(key ^ client) }
+    /// Replaces SipHash, as `Identifier` does.
+    @usableFromInline package func _rawHashValue(seed: Int) -> Int {
+        SessionID(rawValue: key ^ client)._rawHashValue(seed: seed)
+    }
 
     /// Whether a tenant may take more of a shared limit, of which all tenants use `total`.
     ///

@@ -48,7 +48,9 @@ package struct SetConfiguration: Hashable, Coded {
         set = try reader.read()
         epoch = try reader.read()
         primary = try reader.read()
-        members = try reader.get(atMost: Limits.members)
+        members = try reader.readList(bound: Limits.members) { (reader) throws(DecodeError) in
+            try reader.read(DiskID.self)
+        }
         let last = try reader.read(UInt8.self)
         minMembers = last & 7
         isLost = last & Self.lostFlag != 0

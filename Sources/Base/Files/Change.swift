@@ -2,7 +2,7 @@
 // client leaves out what the leader chooses (sets, holders), and the leader adds it.
 
 /// What a client has done once (M12).
-package enum Change: Hashable, Sendable {
+package indirect enum Change: Hashable, Sendable {
     /// -> created; an existing name is an error
     case create(Creation)
     /// -> entry
@@ -60,14 +60,14 @@ package enum Change: Hashable, Sendable {
     /// Requests delegations, at most `Limits.grantedDirectories`. The first directory may have up
     /// to `names` entries; the others are optional. Requires log format 3. -> delegated
     case delegate([InodeID], names: UInt32)
-    indirect case volume(VolumeChange)
+    case volume(VolumeChange)
     /// Requires log format 4.
     case succeed(Succession)
     /// Requires log format 4. -> opened, with no chunks; entry, without a file; unmet; or extended,
     /// if the unreported writes have an outdated truncation number
-    indirect case publish(Publishing)
+    case publish(Publishing)
     /// Requires log format 4. -> done or unmet
-    indirect case remove(Removal)
+    case remove(Removal)
 
     /// As the size of `truncate`: keeps the size and the times, and discards any data that lost
     /// writes have left beyond the end of the file (K21). Requires log format 3.

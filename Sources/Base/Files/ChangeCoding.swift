@@ -224,19 +224,20 @@ extension Creation {
         group = try reader.read()
         device = try reader.read()
         target = try reader.readField()
-        set = try reader.get()
+        set = try reader.readBool() ? reader.read(SetID.self) : nil
         let flags = tag == Self.longTag ? try reader.read(UInt8.self) : 0
         guard flags < 8 else { throw .invalid(field: "flags of a creation", value: UInt64(flags)) }
         isOpen = flags & 1 != 0
         isHeld = flags & 2 != 0
-        inode = tag == Self.longTag ? try reader.get() : nil
+        inode = nil
+        if tag == Self.longTag, try reader.readBool() { inode = try reader.read(InodeID.self) }
         umask = flags & 4 != 0 ? try reader.read() : 0
     }
 }
 
 extension ByteReader {
     fileprivate mutating func readField() throws(DecodeError) -> [UInt8] {
-        Array(try readBytes(bound: Bound.bytes))
+        try readArray(bound: Bound.bytes)
     }
     fileprivate mutating func readNames<Name: Identifier>() throws(DecodeError) -> [Name] {
         try get(atMost: Bound.list)

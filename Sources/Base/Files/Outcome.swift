@@ -1,7 +1,7 @@
 // What became of a change: as the masters remember it (M12) and as its client hears it.
 
 /// What a change, or another command of the log, did.
-package enum Outcome: Hashable, Sendable {
+package indirect enum Outcome: Hashable, Sendable {
     /// Refused; nothing changed.
     case failed(FileError)
     /// Not now; nothing changed and the number is not used up.

@@ -126,7 +126,7 @@ extension ChunkServerCore {
 
 extension HostedSet {
     /// `awaitsSpace`: writes to the set are queued until this disk has space.
-    fileprivate func report(_ store: borrowing DiskStore, awaitsSpace: Bool) -> SetReport {
+    fileprivate func report(_ store: DiskStore, awaitsSpace: Bool) -> SetReport {
         let (set, disk) = (replica.set, replica.disk)
         let usage = store.fileUsage(in: set)
         var slow = replica.slow

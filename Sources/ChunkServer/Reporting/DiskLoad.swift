@@ -27,7 +27,7 @@ struct DiskLoad: Sendable {
     }
 
     /// Returns true once when the index fills up, and again only after it has shrunk by an eighth.
-    mutating func indexBecameFull(in store: borrowing DiskStore) -> Bool {
+    mutating func indexBecameFull(in store: DiskStore) -> Bool {
         let (isFull, isLow) = (store.isIndexFull, store.indexMemory < store.indexLimit / 8 * 7)
         defer { wasIndexFull = isFull || wasIndexFull && !isLow }
         return isFull && !wasIndexFull

@@ -45,11 +45,11 @@ struct JournalRecords {
 
     /// Removes the records of the entries that were committed, or lost and reported.
     mutating func noteCommit(in core: borrowing DelegatedTree) {
-        let committed = locks.prefix { $0.number <= core.told }
+        let told = core.told
+        let committed = locks.prefix { $0.number <= told }
         // A successor must not find a change without the later ones.
         for lock in committed { log.remove(lock.entry) }
         locks.removeFirst(committed.count)
-        let told = core.told
         for directory in directories.filter({ $0.value.number <= told }).keys.sorted() {
             log.remove(directories.removeValue(forKey: directory)?.entry ?? .none)
         }

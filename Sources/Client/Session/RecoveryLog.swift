@@ -172,7 +172,7 @@ package final class RecoveryLog: @unchecked Sendable {
         record.encode(into: &writer)
         if writer.count < 8 { writer.pad(to: 8) }
         precondition(writer.count <= Self.cellSize, "a recovery record exceeds its cell")
-        writer.bytes.withUnsafeBytes { bytes in
+        writer.withBytes { bytes in
             (memory.baseAddress! + Int(cell) * Self.cellSize + 8)
                 .copyMemory(from: bytes.baseAddress! + 8, byteCount: bytes.count - 8)
             publish(bytes.loadUnaligned(as: UInt64.self), in: cell)

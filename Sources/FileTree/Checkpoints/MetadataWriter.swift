@@ -36,10 +36,11 @@ package struct MetadataWriter: Sendable {
 
     /// Removes and returns the first `count` buffered bytes.
     package mutating func takeBlock(_ count: Int) -> [UInt8] {
-        let bytes = writer.bytes
-        writer = ByteWriter(capacity: 4 << 10)
+        var bytes = writer.bytes
+        writer = ByteWriter(capacity: stage == nil ? 0 : bytes.count + (4 << 10))
         writer.append(bytes[count...])
-        return Array(bytes[..<count])
+        bytes.removeSubrange(count...)
+        return bytes
     }
 
     package mutating func write(_ item: MetadataItem, _ encode: (inout ByteWriter) -> Void) {
@@ -109,5 +110,5 @@ package struct DigestSum {
         writer = ByteWriter(capacity: 80 << 10)
         writer.append(digest.bytes)
     }
-    package func finish() -> Digest { Digest(sha256: writer.bytes) }
+    package mutating func finish() -> Digest { Digest(sha256: writer.bytes) }
 }

@@ -55,7 +55,7 @@ package struct AccessList: Hashable, Sendable {
     }
 
     var bytes: [UInt8] {
-        var writer = ByteWriter()
+        var writer = ByteWriter(capacity: 4 + 8 * entries.count)
         writer.write(2 as UInt32)
         for entry in entries {
             writer.write(entry.tag.rawValue)

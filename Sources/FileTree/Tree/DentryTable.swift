@@ -27,6 +27,12 @@ struct DentryTable: Sequence, Sendable {
         func nameRange(_ index: Int) -> Range<Int> {
             (index == 0 ? 0 : Int(entries[index - 1].end))..<Int(entries[index].end)
         }
+        /// Compares all bytes without a branch, because the hashes have matched.
+        func hasName(_ name: [UInt8], at start: Int) -> Bool {
+            var difference: UInt8 = 0
+            for index in name.indices { difference |= names[start &+ index] ^ name[index] }
+            return difference == 0
+        }
         func entry(_ index: Int) -> Dentry {
             Dentry(
                 cookie: base + UInt64(entries[index].offset), inode: entries[index].inode,
@@ -127,7 +133,7 @@ struct DentryTable: Sequence, Sendable {
     func inode(_ cookie: UInt64, named name: [UInt8]) -> InodeID? {
         guard let place = exactPlace(cookie) else { return nil }
         let range = leaves[place.leaf].nameRange(place.index)
-        guard range.count == name.count, leaves[place.leaf].names[range].elementsEqual(name)
+        guard range.count == name.count, leaves[place.leaf].hasName(name, at: range.lowerBound)
         else { return nil }
         return leaves[place.leaf].entries[place.index].inode
     }

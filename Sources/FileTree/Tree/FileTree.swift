@@ -35,6 +35,7 @@ package struct ChangeContext: Sendable {
 
 /// A value type: a copy shares its memory with the original until one of them changes.
 package struct FileTree: Sendable {
+    private let passing = PassedByAddress()
     var inodes: InodeTable
     var directories = DirectoryTable()
     var targets = OrderedTable<SymlinkTarget>()

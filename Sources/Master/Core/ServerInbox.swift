@@ -18,7 +18,9 @@ struct ServerInbox: Sendable {
 
     /// Returns the events that this turn handles, and keeps the others.
     mutating func admit(_ events: [NodeEvent]) -> [NodeEvent] {
-        if deferred.isEmpty, events.count <= Self.eventsPerTurn { return events }
+        if deferred.isEmpty, events.count(where: \.isOfServer) <= Self.eventsPerTurn {
+            return events
+        }
         var admitted: [NodeEvent] = []
         for event in events {
             if event.isOfServer { deferred.append(event) } else { admitted.append(event) }

@@ -143,6 +143,9 @@ extension Leader {
         } else if address.key != 0, let refusal = KeyCheck.answer(queued, &permits, &context) {
             sharing.cancelOpen(queued)
             reply = refusal
+        } else if let place = queued.query.lookup {
+            guard let found = lookUp(place, for: queued.request, &context) else { return }
+            reply = found
         } else if case .session(.wanted(let backlog, _)) = queued.query {
             let isUrgent = volumes.hasRecalls(for: session, context)
             return sharing.holdPoll(queued, backlog, hasVolumeRecalls: isUrgent, &context)
@@ -171,6 +174,42 @@ extension Leader {
             reply = permits.attach(to: reply, for: session, address.key, context)
         }
         requests.queries.countReply(bytes: context.send(reply, to: address))
+    }
+
+    /// Returns the result of a lookup, or nil if a conflict has held the request.
+    private mutating func lookUp(
+        _ place: NamePlace, for request: ClientRequest, _ context: inout MasterContext
+    ) -> MetadataReply? {
+        let session = request.session
+        var (found, outcome) = (Attributes?.none, Outcome.done)
+        do throws(FileError) {
+            found = try context.metadata.tree.lookup(place.parent, place.name)
+        } catch {
+            outcome = .failed(error)
+        }
+        let ofParent = sharing.recallConflict(over: place.parent, for: session, context)
+        var conflict = ofParent
+        if case nil = conflict, let found {
+            conflict = sharing.recallConflict(over: found.inode, for: session, context)
+        }
+        if case nil = conflict {
+            conflict = permits.ledger.conflict(reading: [place.parent], context)
+        }
+        guard let conflict else {
+            guard let found else { return .outcome(outcome) }
+            sharing.noteLookup(of: found, by: session, now: context.now)
+            return .outcome(.entry(found))
+        }
+        // The lookup of a delegated directory must not wait for the recall, because the caller's
+        // kernel locks the parent directory meanwhile.
+        var hold = Hold.park(conflict)
+        if ofParent == nil, let found, found.kind == .directory,
+            !context.isOlder(request.address.peer, than: .parking)
+        {
+            hold = .reply(.delegated(found))
+        }
+        requests.hold(request, hold, &context)
+        return nil
     }
 
     /// Answers a `describe` query once no other client has a delegation of what it describes (K39).
@@ -217,7 +256,7 @@ extension Leader {
         if let conflict = sharing.recallConflict(to: queued.query, for: queued.session, context)
             ?? permits.ledger.conflict(reading: queued.query.subjects, context)
         {
-            return queued.delegatedEntry(context).map { .reply(.delegated($0)) } ?? .park(conflict)
+            return .park(conflict)
         }
         // A new leader does not know all writers until clients have confirmed their leases.
         if case .read(.look(let files)) = queued.query, files.first?.end == FileEnd.findsWriters,
@@ -248,10 +287,6 @@ extension Leader {
     {
         let session = queued.session
         switch read {
-        case .lookup(let parent, let name):
-            let found = try context.metadata.tree.lookup(parent, name)
-            sharing.noteLookup(of: found, by: session, now: context.now)
-            return .outcome(.entry(found))
         case .layout(let file, let first, let count):
             let layout = try context.metadata.tree.layout(file, first: first, count: count)
             return .outcome(.layout(supervisor.cluster.servers.locate(layout, context)))
@@ -285,11 +320,8 @@ extension Leader {
                 try sharing.abandonedFiles(since: version, for: session, sessions, context))
         case .downgrade(let leases, let term):
             return .outcome(sharing.downgrade(leases, term: term, of: session, context))
-        // A lease request reaches this point only if the lease was not granted.
-        case .lease(let lease):
-            if lease.name.isEmpty { return .outcome(.held(.none, .names(of: lease.directory))) }
-            let lookup = Read.lookup(parent: lease.directory, name: lease.name)
-            return try result(of: lookup, for: queued, context)
+        // A lease request reaches this point only if it has no name, and was not granted.
+        case .lease(let lease): return .outcome(.held(.none, .names(of: lease.directory)))
         case .share(let inode, _, _):
             if tree.isHeld(inode, by: session) || tree.hasDelegatedFiles(in: inode) {
                 return .outcome(.held(session, .names(of: inode)))

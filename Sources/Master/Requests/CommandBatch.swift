@@ -27,7 +27,7 @@ enum CommandOrigin: Sendable {
 struct ProposedCommand: Sendable {
     let origin: CommandOrigin
     /// The names that the command creates, unlinks or replaces.
-    let names: [NamePlace]
+    let names: [FileKey]
     /// The number of elementary changes in the command.
     let work: Int
 }
@@ -95,22 +95,24 @@ extension Command.Action {
         return max(count, 1)
     }
 
-    fileprivate var changedNames: [NamePlace] {
+    fileprivate var changedNames: [FileKey] {
         guard case .client(_, _, _, let change) = self else { return [] }
         switch change {
-        case .create(let creation): return [NamePlace(parent: creation.parent, name: creation.name)]
+        case .create(let creation):
+            return [.name(NamePlace(parent: creation.parent, name: creation.name))]
         case .link(_, let parent, let name), .unlink(let parent, let name, _, _),
             .volume(.undelete(_, let parent, let name)):
-            return [NamePlace(parent: parent, name: name)]
-        case .publish, .remove: return change.places
-        case .volume(.restoreDeleted(let undeletion)): return [undeletion.place]
+            return [.name(NamePlace(parent: parent, name: name))]
+        case .publish, .remove: return change.places.map(FileKey.name)
+        case .volume(.restoreDeleted(let undeletion)): return [.name(undeletion.place)]
         case .volume(.clone(let items)):
             return items.filter { $0.action == .create }.map {
-                NamePlace(parent: $0.target, name: $0.name)
+                FileKey.name(NamePlace(parent: $0.target, name: $0.name))
             }
         case .rename(let parent, let name, let newParent, let newName, let flags, _, _, _):
-            let new = NamePlace(parent: newParent, name: newName)
-            return flags.contains(.exchange) ? [new, NamePlace(parent: parent, name: name)] : [new]
+            let new = FileKey.name(NamePlace(parent: newParent, name: newName))
+            return flags.contains(.exchange)
+                ? [new, FileKey.name(NamePlace(parent: parent, name: name))] : [new]
         default: return []
         }
     }

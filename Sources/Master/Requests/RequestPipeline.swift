@@ -34,7 +34,7 @@ struct RequestPipeline: Sendable {
     private var entries: [(tag: PaxosTag, commands: [ProposedCommand])] = []
     private var proposedWork = 0
     /// The number of proposed commands that create, remove or replace each name.
-    private var changingNames: [NamePlace: Int] = [:]
+    private var changingNames: [FileKey: Int] = [:]
     private var parked = ParkedRequests()
     private(set) var lastApplied = PaxosTag(rawValue: 0)
     /// The tag of the last proposed entry with a removal or a delegation. Later opens wait for it.
@@ -79,7 +79,9 @@ struct RequestPipeline: Sendable {
     var hasPendingChanges: Bool { hasQueuedChanges || !entries.isEmpty }
 
     /// Whether a proposed command may give the name to another inode.
-    func isChanging(_ name: NamePlace) -> Bool { changingNames[name] != nil }
+    func isChanging(_ name: NamePlace) -> Bool {
+        !changingNames.isEmpty && changingNames[.name(name)] != nil
+    }
 
     /// Queues a change. Returns false if its tenant has used its share of the queue.
     mutating func enqueue(_ change: QueuedChange, isDeferred: Bool) -> Bool {
@@ -136,8 +138,8 @@ struct RequestPipeline: Sendable {
     mutating func finish(_ command: ProposedCommand) -> CommandOrigin {
         proposedWork -= command.work
         for name in command.names {
-            let count = changingNames[name] ?? 0
-            changingNames[name] = count > 1 ? count - 1 : nil
+            let count = changingNames.removeValue(forKey: name) ?? 0
+            if count > 1 { changingNames[name] = count - 1 }
         }
         return command.origin
     }

@@ -2,31 +2,54 @@
 
 import Base
 
+/// A hash of a name, or an inode. A collision only adds holders to a removed file (K13).
+struct FileKey: Identifier {
+    let rawValue: UInt64
+
+    static func inode(_ inode: InodeID) -> FileKey { FileKey(rawValue: inode.rawValue) }
+    static func name(_ place: NamePlace) -> FileKey {
+        let directory = place.parent.rawValue &* 0x9E37_79B9_7F4A_7C15
+        return FileKey(rawValue: directory ^ UInt64(Checksum(of: place.name).value))
+    }
+}
+
 /// Sessions that have just resolved a name and may be about to open the file. They count as
 /// holders if the file loses its last name, so that their `open` does not fail (K13).
 struct RecentLookups: Sendable {
-    enum Key: Hashable, Sendable {
-        case name(NamePlace)
-        case inode(InodeID)
+    /// Most names have one user, which needs no array.
+    private struct Users: Sendable {
+        let first: SessionID
+        /// In ascending order.
+        var others: [SessionID] = []
+
+        var all: [SessionID] { [first] + others }
+
+        mutating func insert(_ session: SessionID) {
+            guard session != first else { return }
+            let index = others.sortedIndex { $0 < session }
+            if index == others.count || others[index] != session {
+                others.insert(session, at: index)
+            }
+        }
     }
 
     /// The interval at which the tables rotate. A lookup is forgotten at the second rotation.
     private static let generation = Interval.seconds(1)
     private static let generationSize = 1 << 17
 
-    private var current: [Key: [SessionID]] = [:]
-    private var previous: [Key: [SessionID]] = [:]
+    private var current: [FileKey: Users] = [:]
+    private var previous: [FileKey: Users] = [:]
     private var started = Instant.zero
 
-    mutating func record(_ key: Key, by session: SessionID, now: Instant) {
+    mutating func record(_ key: FileKey, by session: SessionID, now: Instant) {
         guard session != .none else { return }
         age(now)
-        if current[key]?.contains(session) != true { current[key, default: []].append(session) }
+        current[key, default: Users(first: session)].insert(session)
     }
 
-    mutating func sessions(_ key: Key, now: Instant) -> [SessionID] {
+    mutating func sessions(_ key: FileKey, now: Instant) -> [SessionID] {
         age(now)
-        return (current[key] ?? []) + (previous[key] ?? [])
+        return (current[key]?.all ?? []) + (previous[key]?.all ?? [])
     }
 
     private mutating func age(_ now: Instant) {

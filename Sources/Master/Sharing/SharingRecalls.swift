@@ -17,11 +17,6 @@ extension Sharing {
         -> Conflict?
     {
         var touched = query.subjects
-        if let place = query.lookup,
-            let found = try? context.metadata.tree.lookup(place.parent, place.name)
-        {
-            touched.append(found.inode)
-        }
         switch query {
         case .read(.volume(.deletedFiles(.probe(let directory, _), _))): touched.append(directory)
         case .read(.obstacle): return nil
@@ -30,14 +25,22 @@ extension Sharing {
         return recall(context.metadata.tree.foreignDelegation(over: touched, of: session), context)
     }
 
+    /// Recalls the delegation of another session that covers an inode.
+    mutating func recallConflict(
+        over inode: InodeID, for session: SessionID, _ context: MasterContext
+    ) -> Conflict? {
+        guard let held = context.metadata.tree.delegation(over: inode), held.holder != session
+        else { return nil }
+        return recall(held, context)
+    }
+
     /// Recalls the delegations of all other sessions over the inodes, and returns one of them.
     mutating func recallConflicts(
         over inodes: [InodeID], for session: SessionID, _ context: MasterContext
     ) -> Conflict? {
         var conflict: Conflict?
         for inode in inodes {
-            let held = context.metadata.tree.foreignDelegation(over: [inode], of: session)
-            conflict = recall(held, context) ?? conflict
+            conflict = recallConflict(over: inode, for: session, context) ?? conflict
         }
         return conflict
     }
@@ -181,19 +184,5 @@ extension Sharing {
         }
         recalls.remove(released, of: session)
         return held
-    }
-}
-
-extension QueuedQuery {
-    /// The result of a lookup that finds a directory delegated to another session. The lookup must
-    /// not wait for the recall, because the caller's kernel locks the parent directory meanwhile.
-    func delegatedEntry(_ context: MasterContext) -> Attributes? {
-        guard let place = query.lookup,
-            !context.isOlder(address.peer, than: .parking),
-            context.metadata.tree.foreignDelegation(over: [place.parent], of: session) == nil,
-            let found = try? context.metadata.tree.lookup(place.parent, place.name),
-            found.kind == .directory
-        else { return nil }
-        return found
     }
 }

@@ -82,8 +82,12 @@ package struct ClusterMap: Sendable {
     /// Adds the views of the sets that a layout names, in ascending order.
     package func resolve(_ layout: Layout, isUp: (DiskRecord) -> Bool) -> Layout {
         var resolved = layout
-        resolved.sets = Set(layout.chunks.map(\.set)).sorted().compactMap {
-            setView($0, isUp: isUp)
+        if layout.chunks.count == 1, let view = setView(layout.chunks[0].set, isUp: isUp) {
+            resolved.sets = [view]
+        } else {
+            resolved.sets = Set(layout.chunks.map(\.set)).sorted().compactMap {
+                setView($0, isUp: isUp)
+            }
         }
         return resolved
     }

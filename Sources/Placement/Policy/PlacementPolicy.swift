@@ -213,6 +213,7 @@ package enum PlacementPolicy {
             return assess(set, goal, view).flatMap { $0.isSlow ? nil : $0 }
         }
         var found: [SetReason] = []
+        found.reserveCapacity(2)
         // A few draws are enough where most sets are well: no look at thousands of them.
         for _ in 0..<8 where found.count < 2 {
             if let reason = draw(&random) { found.append(reason) }

@@ -53,7 +53,7 @@ struct ChunkGroup: Sendable {
             }
         }
         // No more memory than it needs.
-        self.init(writer.bytes.withUnsafeBytes { Array($0) }, chunks, rests)
+        self.init(writer.withBytes { Array($0) }, chunks, rests)
     }
 
     private init(_ bytes: [UInt8], _ chunks: [ChunkState?], _ rests: [Rest]) {

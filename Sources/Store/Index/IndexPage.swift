@@ -145,7 +145,7 @@ struct PackedPage: Sendable {
             previous = entry
         }
         // No more memory than it needs.
-        bytes = writer.bytes.withUnsafeBytes { Array($0) }
+        bytes = writer.withBytes { Array($0) }
     }
 
     /// Takes one from a checkpoint, and adds its entries to none; throws unless they are in order.

@@ -56,7 +56,7 @@ struct RecordFrame: Hashable, Sendable {
         writer.write(identity.cell)
         writer.write(identity.disk)
         writer.write(payloadChecksum.value)
-        let checksum = writer.bytes.withUnsafeBytes { raw in
+        let checksum = writer.withBytes { raw in
             Checksum(of: UnsafeRawBufferPointer(rebasing: raw[start...]))
         }
         writer.write(header.withUnsafeBytes { Checksum(of: $0, after: checksum) }.value)

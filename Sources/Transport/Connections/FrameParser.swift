@@ -4,6 +4,7 @@
 //  1. No memory is set aside for a frame before its header is checked (Wire/Frame.swift).
 //  2. Large payloads are received into the frame's own array (SharedBytes). All other bytes are
 //     copied once.
+//  3. The parser runs no callback, so accesses to its fields cannot overlap.
 
 import Base
 import NIOCore
@@ -20,13 +21,13 @@ final class FrameParser: RecvByteBufferAllocator, @unchecked Sendable {
 
     /// Frames with a longer head, or with a payload while this is below `Limits.frameHead`, are
     /// refused: strangers get little memory.
-    var headBound = Limits.handshakeHead
-    private var headerBytes: [UInt8] = []
-    private var header: FrameHeader?
-    private var head: [UInt8] = []
+    @exclusivity(unchecked) var headBound = Limits.handshakeHead
+    @exclusivity(unchecked) private var headerBytes: [UInt8] = []
+    @exclusivity(unchecked) private var header: FrameHeader?
+    @exclusivity(unchecked) private var head: [UInt8] = []
     /// Has its whole length from the start; `filled` bytes of it are there.
-    private var payload: ArraySlice<UInt8> = []
-    private var filled = 0
+    @exclusivity(unchecked) private var payload: ArraySlice<UInt8> = []
+    @exclusivity(unchecked) private var filled = 0
     private var buffers = 0
 
     /// Whether a frame has begun and not ended.
@@ -38,15 +39,17 @@ final class FrameParser: RecvByteBufferAllocator, @unchecked Sendable {
         if let header {
             current = header
         } else {
-            Self.move(&buffer, to: &headerBytes, upTo: Frame.headerSize)
-            guard headerBytes.count == Frame.headerSize else { return nil }
-            current = try FrameHeader(headerBytes[...])
-            headerBytes.removeAll(keepingCapacity: true)
+            guard let new = try nextHeader(&buffer) else { return nil }
+            current = new
             guard current.headLength <= headBound else {
                 throw .oversize(count: current.headLength, bound: headBound)
             }
             guard headBound == Limits.frameHead || current.payloadLength == 0 else {
                 throw .oversize(count: current.payloadLength, bound: 0)
+            }
+            if current.payloadLength == 0, let whole = buffer.readBytes(length: current.headLength)
+            {
+                return try current.frame(head: whole, payload: [])
             }
             header = current
             head.reserveCapacity(current.headLength)
@@ -65,6 +68,17 @@ final class FrameParser: RecvByteBufferAllocator, @unchecked Sendable {
             filled = 0
         }
         return try current.frame(head: head, payload: payload)
+    }
+
+    private func nextHeader(_ buffer: inout ByteBuffer) throws(DecodeError) -> FrameHeader? {
+        if headerBytes.isEmpty, buffer.readableBytes >= Frame.headerSize {
+            return try buffer.readWithUnsafeReadableBytes {
+                (Frame.headerSize, FrameHeader.parse(.init(rebasing: $0[..<Frame.headerSize])))
+            }.get()
+        }
+        Self.move(&buffer, to: &headerBytes, upTo: Frame.headerSize)
+        guard headerBytes.count == Frame.headerSize else { return nil }
+        return try FrameHeader(exchange(&headerBytes, with: [])[...])
     }
 
     /// Uninitialized bytes for a payload.

@@ -13,6 +13,7 @@
 //  1. Everything here happens on the link's event loop; that is what makes it Sendable.
 //  2. The owner gets frames only of a link that is open, in the order they were sent.
 //  3. After `linkClosed` the owner hears nothing more of the link.
+//  4. No access to an unchecked field calls the owner or the channel, so two cannot overlap.
 
 import Base
 import Glibc
@@ -42,14 +43,15 @@ package final class Link: ChannelInboundHandler, @unchecked Sendable {
 
     private enum Phase {
         case waiting
-        case calling(CallerHandshake)
-        case listening(ListenerHandshake)
+        indirect case calling(CallerHandshake)
+        indirect case listening(ListenerHandshake)
         case open
         case leaving
         case closed
     }
     private static let handshakeTime = TimeAmount.nanoseconds(Limits.connectTimeout.nanoseconds)
     private static let leavingTime = TimeAmount.milliseconds(500)
+    private static var trackedBatch: Int { 32 << 10 }
 
     /// Where everything of this link happens.
     package let eventLoop: any EventLoop
@@ -57,33 +59,36 @@ package final class Link: ChannelInboundHandler, @unchecked Sendable {
     package let name: String
     /// Set when the link is open.
     package private(set) var peer: ProvenPeer?
-    /// Bytes that were given to `send` and have not reached the kernel.
-    package private(set) var unsentBytes = 0
+    /// Bytes that were given to `send` and have not reached the kernel, plus up to
+    /// `trackedBatch` that may have.
+    @exclusivity(unchecked) package private(set) var unsentBytes = 0
     /// When something came last.
-    package private(set) var lastRead = NIODeadline.now()
+    @exclusivity(unchecked) package private(set) var lastRead = NIODeadline.now()
     /// Whether reading is paused, to hold the peer back. Not for longer than a second or so: bytes
     /// that nobody reads count as unheard at the peer (TCP_USER_TIMEOUT).
     package private(set) var isPaused = false
     /// Of the owner's own; a number that names the link there.
-    package var tag: UInt64 = 0
+    @exclusivity(unchecked) package var tag = ConnectionID(rawValue: 0)
     /// Whether the owner has queued this link for a flush at the end of its turn.
-    package var awaitsFlush = false
+    @exclusivity(unchecked) package var awaitsFlush = false
     /// Called if the link closes before it was open.
     var onFailedHandshake: (() -> Void)?
 
     private let counters: TransportCounters
     /// Its bytes come through TLS.
     private let isSecure: Bool
-    private var owner: (any LinkOwner)?
-    private var phase = Phase.waiting
+    @exclusivity(unchecked) private var owner: (any LinkOwner)?
+    @exclusivity(unchecked) private var phase = Phase.waiting
     private var opening: Phase
     private var context: ChannelHandlerContext?
     private let parser = FrameParser()
-    private var queue: SendQueue
-    private var isWriting = false
+    @exclusivity(unchecked) private var queue: SendQueue
+    @exclusivity(unchecked) private var isWriting = false
+    /// The bytes that were written since the last write with a promise.
+    @exclusivity(unchecked) private var untrackedBytes = 0
     private var error: TransportError?
     /// By which key it was opened.
-    private var pass: KeyRing.Pass?
+    @exclusivity(unchecked) private var pass: KeyRing.Pass?
     /// When `delayAcknowledgements` next sets the socket option; never on a Unix socket.
     private var nextAcknowledgementDelay = NIODeadline.distantFuture
     private var nextOversizeLog = NIODeadline.distantPast
@@ -200,6 +205,15 @@ package final class Link: ChannelInboundHandler, @unchecked Sendable {
                 next = queue.take(counting: &count)
             }
             counters.sent.add(UInt64(count), ordering: .relaxed)
+            // A promise costs as much as a small write. Writes complete in order, so a later
+            // promise accounts for this one.
+            count += exchange(&untrackedBytes, with: 0)
+            guard count >= Self.trackedBatch else {
+                untrackedBytes = count
+                queue.finishBatch()
+                context.writeAndFlush(NIOAny(next.buffer), promise: nil)
+                continue
+            }
             let promise = eventLoop.makePromise(of: Void.self)
             // A failed write also closes the channel, which tells the owner.
             promise.futureResult.whenComplete { [count] _ in

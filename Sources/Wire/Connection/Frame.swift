@@ -95,7 +95,7 @@ package struct Frame: Hashable, Sendable {
 
     /// All pieces in one; copied if there are several.
     package var payload: ArraySlice<UInt8> {
-        get { pieces.count == 1 ? pieces[0] : Array(pieces.joined())[...] }
+        get { pieces.count <= 1 ? pieces.first ?? [] : Array(pieces.joined())[...] }
         set { pieces = newValue.isEmpty ? [] : [newValue] }
     }
     package var payloadLength: Int { pieces.reduce(0) { $0 + $1.count } }
@@ -144,20 +144,34 @@ package struct FrameHeader: Hashable, Sendable {
     /// Checks 32 bytes. Errors: another magic or version, a bad checksum, an unknown kind, a
     /// length over its bound.
     package init(_ bytes: ArraySlice<UInt8>) throws(DecodeError) {
-        var reader = ByteReader(bytes)
-        let magic = try reader.read(UInt32.self)
+        self = try bytes.withUnsafeBytes(Self.parse).get()
+    }
+    /// The same, for callers whose closures cannot throw a typed error.
+    package static func parse(_ raw: UnsafeRawBufferPointer) -> Result<FrameHeader, DecodeError> {
+        do throws(DecodeError) { return .success(try FrameHeader(raw)) } catch {
+            return .failure(error)
+        }
+    }
+    private init(_ raw: UnsafeRawBufferPointer) throws(DecodeError) {
+        func load<Value: FixedWidthInteger & BitwiseCopyable>(at offset: Int) -> Value {
+            Value(littleEndian: raw.loadUnaligned(fromByteOffset: offset, as: Value.self))
+        }
+        guard raw.count >= Frame.headerSize else { throw .truncated }
+        let magic: UInt32 = load(at: 0)
         guard magic == 0x4654_524D else { throw .version("frame magic", found: UInt64(magic)) }
-        let version = try reader.read(UInt8.self)
-        let flags = try reader.read(UInt8.self)
-        let kind = try reader.read(UInt16.self)
-        request = try reader.read()
-        let head = try reader.read(UInt32.self)
-        let payload = try reader.read(UInt32.self)
-        headChecksum = Checksum(value: try reader.read())
-        guard Checksum(of: bytes.prefix(28)).value == (try reader.read(UInt32.self)) else {
+        let (version, flags, kind): (UInt8, UInt8, UInt16) = (raw[4], raw[5], load(at: 6))
+        let (head, payload): (UInt32, UInt32) = (load(at: 16), load(at: 20))
+        request = load(at: 8)
+        headChecksum = Checksum(value: load(at: 24))
+        guard
+            Checksum(of: UnsafeRawBufferPointer(rebasing: raw[..<28]))
+                == Checksum(value: load(at: 28))
+        else {
             throw .checksum("frame header")
         }
-        try reader.finish()
+        guard raw.count == Frame.headerSize else {
+            throw .trailing(count: raw.count - Frame.headerSize)
+        }
         guard version == Frame.version else {
             throw .version("frame", found: UInt64(version))
         }
@@ -191,6 +205,8 @@ package protocol Message: Hashable, Sendable {
     static var kind: FrameKind { get }
     /// Writes all but the payload.
     func encode(into writer: inout ByteWriter)
+    /// The bytes to reserve for `encode`.
+    var usualSize: Int { get }
     /// The stored bytes that travel after the head; none for most messages.
     var payloads: [ArraySlice<UInt8>] { get }
     /// Reads what `encode` wrote, and takes stored bytes from `payload`.
@@ -199,9 +215,10 @@ package protocol Message: Hashable, Sendable {
 
 extension Message {
     package var payloads: [ArraySlice<UInt8>] { [] }
+    package var usualSize: Int { 128 }
 
     package func frame(request: UInt64 = 0) -> Frame {
-        var writer = ByteWriter(capacity: 128)
+        var writer = ByteWriter(capacity: usualSize)
         encode(into: &writer)
         return Frame(kind: Self.kind, request: request, head: writer.bytes, pieces: payloads)
     }

@@ -13,6 +13,15 @@ package enum Peer: Hashable, Sendable {
     case master(MasterID)
     case server(ServerID)
     case client(ConnectionID)
+
+    /// Replaces SipHash, as `Identifier` does.
+    package func _rawHashValue(seed: Int) -> Int {
+        switch self {
+        case .master(let id): id._rawHashValue(seed: ~seed)
+        case .server(let id): id._rawHashValue(seed: seed)
+        case .client(let id): id._rawHashValue(seed: seed)
+        }
+    }
 }
 
 /// An action that the shell executes for a core.
@@ -23,7 +32,7 @@ package enum NodeEffect: Hashable, Sendable {
     /// The core's metrics.
     case measured([Measure])
     /// Sets the address of a master or chunk server.
-    case address(Peer, PeerAddress)
+    indirect case address(Peer, PeerAddress)
     /// Stops the core. The process logs the reason and exits (S4, S9).
     case halt(String)
     /// Writes a line to the log. An alarm needs the attention of an operator.

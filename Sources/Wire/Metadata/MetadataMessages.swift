@@ -69,42 +69,42 @@ package enum MetadataReply: Message {
     /// To a change, and to questions about what changes tell of: names, files, locks.
     case outcome(Outcome)
     /// Ask this one, if it is known; and who the masters are (M17).
-    case notLeader(MasterID?, Membership)
+    indirect case notLeader(MasterID?, Membership)
     case bytes([UInt8])
     case names([[UInt8]])
     /// `atEnd`: no name follows the last one.
     case directory([DirectoryEntry], atEnd: Bool)
     case sets([SetView])
     case statistics(CellStatistics)
-    case status(CellStatus)
-    case map(SetMap)
-    case operations(CellOperations)
+    indirect case status(CellStatus)
+    indirect case map(SetMap)
+    indirect case operations(CellOperations)
     case clients([ClientView])
-    case masters(MastersView)
+    indirect case masters(MastersView)
     case checkpoint(CheckpointMark)
     /// Bytes of a part of a checkpoint that has `length` of them.
     case part(length: UInt32, [UInt8])
     /// Files to whose end others want to write, and directories that they need; `shared`: those of
     /// which copies are in the way; `leader`: the leadership that says so.
     case wanted([InodeID], shared: [InodeID] = [], leader: UInt64 = 0)
-    case content(DirectoryContent)
-    case facts(CellFacts)
+    indirect case content(DirectoryContent)
+    indirect case facts(CellFacts)
     case events([CellEvent])
     case keys([ClientKey])
     case permits([Permit])
     /// A reply to a restricted client, with permits for the chunks that it names.
     indirect case permitted([Permit], MetadataReply)
-    case cell(CellReply)
-    case spaceReserved(SpaceReservation)
+    indirect case cell(CellReply)
+    indirect case spaceReserved(SpaceReservation)
     /// Answers `wanted`: the session must flush these files and confirm with `flushed`.
     case flush([InodeID])
     /// Answers `lookup` for a directory that is delegated to another session. The inode number
     /// and the kind are current; the other attributes may be stale.
-    case delegated(Attributes)
+    indirect case delegated(Attributes)
     /// Leases or delegations, and the locations of some of their files' replica sets.
     case granted([DirectoryGrant], sets: [SetView])
     /// An outcome with notes, for an extended request.
-    case annotated(Outcome, ReplyNotes)
+    indirect case annotated(Outcome, ReplyNotes)
     case format(UInt16)
     case checksums(NameChecksums)
     indirect case volume(VolumeReply)

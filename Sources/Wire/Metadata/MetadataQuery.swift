@@ -3,7 +3,7 @@
 
 package import Base
 
-package enum MetadataQuery: Hashable, Sendable {
+package indirect enum MetadataQuery: Hashable, Sendable {
     case read(Read)
     case session(SessionCall)
     case admin(AdminQuery)

@@ -3,6 +3,14 @@
 package import Base
 
 extension MetadataReply {
+    /// Most other replies contain the addresses of a replica set, or a list.
+    package var usualSize: Int {
+        switch self {
+        case .outcome(.entry), .outcome(.failed), .outcome(.done): 88
+        default: 768
+        }
+    }
+
     package func encode(into writer: inout ByteWriter) {
         switch self {
         case .outcome(let outcome):

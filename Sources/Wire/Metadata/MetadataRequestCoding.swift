@@ -43,7 +43,7 @@ extension MetadataRequest {
 extension ByteReader {
     /// Reads a name in a directory; its rules are checked where it is used.
     mutating func readName() throws(DecodeError) -> [UInt8] {
-        Array(try readBytes(bound: Limits.symlinkTarget))
+        try readArray(bound: Limits.symlinkTarget)
     }
 
     mutating func readIdentifiers<ID: Identifier>(bound: Int) throws(DecodeError) -> [ID] {

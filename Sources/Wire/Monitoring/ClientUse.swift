@@ -19,12 +19,14 @@ package struct ClientUse: Sendable {
         if session != .none { sessions.add(session.rawValue, bytes: bytes) }
     }
 
-    package func requests(ofKey key: UInt64) -> UInt64 { keys.counts[key]?.requests ?? 0 }
+    package func requests(ofKey key: UInt64) -> UInt64 {
+        keys.counts[.init(rawValue: key)]?.requests ?? 0
+    }
 
     /// The counters of the busiest sessions.
     package var measures: [Measure] {
         sessions.busiest(Self.reported.sessions).flatMap { session, count in
-            let label = MeasureLabel("client", "\(SessionID(rawValue: session))")
+            let label = MeasureLabel("client", "\(session)")
             return [
                 Measure(.clientRequests, count.requests, label),
                 Measure(.clientBytes, count.bytes, label),
@@ -35,7 +37,7 @@ package struct ClientUse: Sendable {
     /// The counters of a disk's busiest keys.
     package var diskKeyMeasures: [Measure] {
         keys.busiest(Self.reported.keys).flatMap { key, count in
-            let label = MeasureLabel(keyID: key)
+            let label = MeasureLabel(keyID: key.rawValue)
             return [
                 Measure(.diskKeyRequests, count.requests, label),
                 Measure(.diskKeyBytes, count.bytes, label),
@@ -46,6 +48,8 @@ package struct ClientUse: Sendable {
 
 /// Counters that are ranked by their recent growth, so that past load does not hide present load.
 private struct UseTable: Sendable {
+    /// The number of a session or of a key.
+    struct User: Identifier { let rawValue: UInt64 }
     struct Count: Sendable {
         var requests: UInt64 = 0
         var bytes: UInt64 = 0
@@ -64,19 +68,20 @@ private struct UseTable: Sendable {
     private static let requestsPerPeriod: UInt64 = 4_096
 
     private let capacity: Int
-    private(set) var counts: [UInt64: Count] = [:]
+    private(set) var counts: [User: Count] = [:]
     private var total: UInt64 = 0
 
     init(capacity: Int) { self.capacity = capacity }
 
-    mutating func add(_ id: UInt64, bytes: Int) {
+    mutating func add(_ number: UInt64, bytes: Int) {
+        let id = User(rawValue: number)
         if counts.count >= capacity, counts[id] == nil { counts = [:] }
         total += 1
         let period = total / Self.requestsPerPeriod
         counts[id, default: Count()].add(bytes: bytes, in: period)
     }
 
-    func busiest(_ limit: Int) -> ArraySlice<(key: UInt64, value: Count)> {
+    func busiest(_ limit: Int) -> ArraySlice<(key: User, value: Count)> {
         let period = total / Self.requestsPerPeriod
         return counts.sorted {
             ($0.value.weight(in: period), $0.key) > ($1.value.weight(in: period), $1.key)
