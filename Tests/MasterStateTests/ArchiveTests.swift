@@ -43,6 +43,25 @@ extension Cell {
 }
 
 @Suite struct ArchiveTests {
+    @Test("The chunks of a large checkpoint survive a restart, and leave room for the log")
+    func manyChunks() throws {
+        let cell = Cell.archived()
+        var state = cell.metadata
+        func apply(_ action: Command.Action) -> Outcome {
+            state.apply(Command(time: cell.now, action: action), slot: cell.slot)
+        }
+        for chunk in 0..<16_400 as Range<UInt64> {
+            let place = ArchivePlace(checkpoint: cell.slot, first: chunk * 64)
+            _ = apply(.archive(.allocate(place, in: cell.sets[2])))
+        }
+        let log = Command.Action.archive(.allocate(ArchivePlace(first: 1), in: cell.sets[2]))
+        #expect(apply(log) == .conflict)
+        #expect(apply(.raise(format: Feature.largeCheckpoints.format)) == .done)
+        #expect(apply(log) == .done)
+        let loaded = try decode(encode(state))
+        #expect(loaded.archive.chunks.count == 16_402 && loaded.digest() == state.digest())
+    }
+
     @Test("A bypassed layer is deleted once the bypass is archived (A4)", arguments: [false, true])
     func pins(snapshotGoesFirst: Bool) throws {
         var cell = Cell.archived()

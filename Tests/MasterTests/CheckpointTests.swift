@@ -47,9 +47,13 @@ func checkpointsAndRestart() throws {
     #expect(group.alarms.isEmpty && group.halts.isEmpty)
 }
 
-@Test("A master that fell behind the log of the others gets a checkpoint and goes on")
-func transfer() throws {
-    let group = MasterGroup(masters: 3, segmentSize: 64 << 10, checkpointEntries: 20)
+@Test(
+    "A master that fell behind the log of the others gets a checkpoint and goes on",
+    arguments: [CheckpointPlan.smallBound, 0])
+func transfer(smallBound: Int) throws {
+    let group = MasterGroup(masters: 3, segmentSize: 64 << 10, checkpointEntries: 20) {
+        $0.smallCheckpointBlocks = smallBound
+    }
     let session = try #require(group.openSession(1))
     fill(group, session, 1...10)
     let leader = try #require(group.leader)

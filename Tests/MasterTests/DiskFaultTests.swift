@@ -79,7 +79,7 @@ func fullMemory() throws {
 func largestCheckpoint() {
     var watch = MemoryWatch()
     func shortage(percent: Int, bytes: UInt64) -> SpaceFacts.Shortage? {
-        _ = watch.observe(memoryPercent: 10, checkpointPercent: percent, bytes: bytes)
+        _ = watch.observe(memoryPercent: 10, formatPercent: percent, bytes: bytes)
         return watch.shortage
     }
     #expect(shortage(percent: 79, bytes: 1_000) == nil)

@@ -195,6 +195,9 @@ extension FileTree {
         return inodes.count * Cost.inode + rows + volumes.ledger.surchargeBytes
     }
 
+    /// The share of the inode slots that is in use. The bits above 32 mark objects in snapshots.
+    package var inodePercent: Int { Int((inodes.count * 100) >> 32) }
+
     /// Must follow every change of an inode's links, holders, extended attributes or label.
     mutating func recount(_ inode: InodeID) {
         guard hasVolumes else { return }

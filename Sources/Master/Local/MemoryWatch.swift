@@ -1,4 +1,4 @@
-// Stops the metadata from outgrowing the memory of a master, or the format of its checkpoints.
+// Stops the metadata from outgrowing the memory of a master, or its formats.
 //
 // A process rarely returns freed memory to the system. The watch therefore remembers the size of
 // the metadata when memory ran short. Whatever is freed below that size makes room for new files.
@@ -28,12 +28,12 @@ package struct MemoryWatch: Sendable {
 
     package init() {}
 
-    /// Returns true if `isFull` has changed. `checkpointPercent` compares the last checkpoint with
-    /// the largest one that the log format allows. `bytes` is the estimated size of the metadata.
-    package mutating func observe(memoryPercent: UInt8, checkpointPercent: Int, bytes: UInt64)
+    /// Returns true if `isFull` has changed. `formatPercent` compares the metadata with the most
+    /// that its formats allow. `bytes` is the estimated size of the metadata.
+    package mutating func observe(memoryPercent: UInt8, formatPercent: Int, bytes: UInt64)
         -> Bool
     {
-        let percent = max(memoryPercent, UInt8(clamping: checkpointPercent))
+        let percent = max(memoryPercent, UInt8(clamping: formatPercent))
         if percent >= Self.shortPercent {
             limit = limit ?? bytes
         } else if percent < Self.relievedPercent {

@@ -54,8 +54,8 @@ struct ResourceWatch: Sendable {
         let bound =
             context.isEnabled(.largeCheckpoints)
             ? CheckpointPlan.blockBound : CheckpointPlan.smallBound
-        let share = blocks * 100 / bound
-        guard memory.observe(memoryPercent: percent, checkpointPercent: share, bytes: bytes) else {
+        let share = max(blocks * 100 / bound, context.metadata.tree.inodePercent)
+        guard memory.observe(memoryPercent: percent, formatPercent: share, bytes: bytes) else {
             return
         }
         let text =
