@@ -51,6 +51,7 @@ package struct MasterCore: NodeCore, Sendable {
         (context.now, clocks.own) = (time.now, time)
         let wall = context.metadata.tree.calendar.logTime(of: clocks.wall)
         context.logTime = leader?.clock.advance(to: NodeTime(now: time.now, wall: wall)) ?? wall
+        leader?.answerReady(local, &context)
         for event in inbox.admit(events) where !context.isHalted { handle(event) }
         for event in local.clients.expireRelayed(&context) { handle(event) }
         if local.log.isReplayed, !context.isHalted { endTurn() }

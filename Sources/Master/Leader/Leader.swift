@@ -120,6 +120,12 @@ struct Leader: Sendable {
 
     // MARK: The phases of a turn, in order
 
+    /// Answers confirmed queries, as far as the turn has room. A turn begins with those that the
+    /// last one has left, so that new queries need not queue behind them.
+    mutating func answerReady(_ local: LocalMaster, _ context: inout MasterContext) {
+        while let query = requests.queries.takeReady() { answer(query, local, &context) }
+    }
+
     /// Performs one step of the supervisor, and the periodic work that depends on that step.
     mutating func supervise(_ local: LocalMaster, _ context: inout MasterContext)
         -> (step: RoundStep?, isLast: Bool)
@@ -170,7 +176,7 @@ struct Leader: Sendable {
     /// command and the deferred changes that are due.
     mutating func finishReads(_ local: LocalMaster, _ context: inout MasterContext) {
         requests.queries.advance(to: requests.lastApplied)
-        while let query = requests.queries.takeReady() { answer(query, local, &context) }
+        answerReady(local, &context)
         requests.queries.endTurn()
         local.checkpoints.proposeIfDue(&context)
         if archiver.isDue(now: context.now), !rollback.hasLostEntries {
