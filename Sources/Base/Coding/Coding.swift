@@ -41,7 +41,8 @@ package struct ByteWriter: Sendable {
 
     /// An empty writer with room for so many bytes.
     package init(capacity: Int = 0) {
-        storage = [UInt8](repeating: 0, count: capacity <= Self.largestRoom ? capacity : 0)
+        // `Array(repeating:count:)` would look up the type of its storage each time.
+        storage = Array(repeatElement(0, count: capacity <= Self.largestRoom ? capacity : 0))
         if capacity > Self.largestRoom { storage.reserveCapacity(capacity) }
     }
     /// All that was written, without a copy.

@@ -79,7 +79,7 @@ extension ChunkServerCore {
     }
 
     /// An index that had to be rebuilt has lost what its checkpoint had replaced.
-    func mayServeReads(_ index: Int, from number: RecordNumber) -> Bool {
+    @inline(never) func mayServeReads(_ index: Int, from number: RecordNumber) -> Bool {
         let replica = sets[index].replica
         return replica.mayServeReads(from: number) && !store.wasRebuilt
             && !store.hasHoles(replica.set) && !mayLackLastWrite(index)
@@ -228,7 +228,8 @@ extension ChunkServerCore {
                 return awaitLease(read.asker, read.request, read.set)
             }
         } else {
-            guard mayServeReads(read.set, from: read.request.backupFrom ?? .none) else {
+            let first = read.request.backupFrom ?? .none
+            guard mayServeReads(read.set, from: first) else {
                 return refuse(read.asker, .notServing, read.set)
             }
         }

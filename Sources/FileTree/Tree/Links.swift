@@ -91,7 +91,7 @@ extension FileTree {
     ) throws(FileError) -> Outcome {
         let parent = try directorySlot(creation.parent)
         let isNamed = !creation.name.isEmpty
-        guard !isNamed || find(creation.name, in: parent) == nil else { throw .exists }
+        if isNamed, find(creation.name, in: parent) != nil { throw .exists }
         if let inode = creation.inode {
             guard isReserved(inode, by: session) else { throw .invalid }
         }
@@ -137,7 +137,9 @@ extension FileTree {
         return .created(attributes(slot), layout(slot, first: 0, count: 1))
     }
 
-    private func newRecord(_ creation: Creation, mode: UInt16, in parent: Int) -> InodeRecord {
+    @inline(never) private func newRecord(_ creation: Creation, mode: UInt16, in parent: Int)
+        -> InodeRecord
+    {
         var record = InodeRecord(generation: 0, kind: creation.kind)
         record.mode = mode
         if creation.name.isEmpty { record.flags = .linkable } else { record.links = 1 }

@@ -16,10 +16,10 @@ extension FileTree {
         }
         let touched = touched(by: change)
         guard !touched.contains(where: { $0.isHistorical }) else { throw .readOnly }
-        if !context.isReplay, changesContent(change),
-            touched.contains(where: { volumes.isReadOnly(volume(of: $0), for: session) })
-        {
-            throw .readOnly
+        if !context.isReplay, changesContent(change) {
+            for inode in touched where volumes.isReadOnly(volume(of: inode), for: session) {
+                throw .readOnly
+            }
         }
         guard try staysInVolume(change) else { return false }
         switch context.isReplay ? .fits : verdict(on: change, by: session) {
@@ -57,7 +57,7 @@ extension FileTree {
         switch change {
         case .link(let inode, let parent, _): ends = (inode, parent)
         case .removeDirectory(let parent, let name, _):
-            if child(parent, name).map(isVolumeRoot) == true { throw .inUse }
+            if let entry = child(parent, name), isVolumeRoot(entry) { throw .inUse }
             return true
         case .rename(let parent, let name, let newParent, let newName, let flags, _, _, _):
             if let replaced = child(newParent, newName), isVolumeRoot(replaced),
@@ -71,7 +71,7 @@ extension FileTree {
             ends = (file.inode, request.publication.parent)
         case .remove(let removal):
             let entry = child(removal.place.parent, removal.place.name)
-            if entry.map(isVolumeRoot) == true { throw .inUse }
+            if let entry, isVolumeRoot(entry) { throw .inUse }
             return true
         default: return true
         }

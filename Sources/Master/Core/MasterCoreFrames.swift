@@ -55,7 +55,10 @@ extension MasterCore {
 
     private var leaderHint: MasterID? { local.log.paxos?.leaderHint(now: context.now) }
     /// The leader, if it is another master.
-    private var otherLeader: MasterID? { leaderHint.flatMap { $0 == context.id ? nil : $0 } }
+    private var otherLeader: MasterID? {
+        guard let leader = leaderHint, leader != context.id else { return nil }
+        return leader
+    }
 
     private mutating func redirect(_ address: ReplyAddress) {
         context.reply(.notLeader(leaderHint, local.masters), to: address)

@@ -135,7 +135,13 @@ extension Leader {
     mutating func answer(
         _ queued: QueuedQuery, _ local: LocalMaster, _ context: inout MasterContext
     ) {
-        let queued = queued.address.key == 0 ? queued : KeyCheck.confine(queued, context)
+        guard queued.address.key != 0 else { return answer(confined: queued, local, &context) }
+        answer(confined: KeyCheck.confine(queued, context), local, &context)
+    }
+
+    private mutating func answer(
+        confined queued: QueuedQuery, _ local: LocalMaster, _ context: inout MasterContext
+    ) {
         let (session, address) = (queued.session, queued.address)
         var reply: MetadataReply
         if !queued.leases.isEmpty, let grants = sharing.grantLeases(of: queued, context) {
@@ -307,7 +313,7 @@ extension Leader {
     private mutating func result(
         of call: SessionCall, for queued: QueuedQuery, _ context: MasterContext
     ) throws(FileError) -> MetadataReply {
-        let (session, tree) = (queued.session, context.metadata.tree)
+        let session = queued.session
         switch call {
         case .open(let file): return try open(file, for: queued, context)
         case .openForWriting(let file):
@@ -323,6 +329,7 @@ extension Leader {
         // A lease request reaches this point only if it has no name, and was not granted.
         case .lease(let lease): return .outcome(.held(.none, .names(of: lease.directory)))
         case .share(let inode, _, _):
+            let tree = context.metadata.tree
             if tree.isHeld(inode, by: session) || tree.hasDelegatedFiles(in: inode) {
                 return .outcome(.held(session, .names(of: inode)))
             }

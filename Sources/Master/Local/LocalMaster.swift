@@ -8,7 +8,6 @@ import Supervisor
 import Wire
 
 struct LocalMaster: Sendable {
-    private let passing = PassedByAddress()
     @Indirect var configuration: MasterConfiguration
     var log: ReplicatedLog
     var checkpoints: Checkpointer

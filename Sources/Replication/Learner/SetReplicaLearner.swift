@@ -101,7 +101,12 @@ extension SetReplica {
 
     /// Members that owe this primary an answer for too long (C7).
     package var silent: [DiskID] {
-        isPrimary ? peers.filter { $0.isVoter && isSilent($0) }.map(\.disk) : []
+        var disks: [DiskID] = []
+        for index in peers.indices where isPrimary && peers[index].isVoter && isSilent(peers[index])
+        {
+            disks.append(peers[index].disk)
+        }
+        return disks
     }
 
     // MARK: a learner

@@ -15,7 +15,6 @@ package import Base
 
 /// The store of one disk of a chunk server, as a state machine over disk effects.
 package struct DiskStore: Sendable {
-    private let passing = PassedByAddress()
     enum Phase: Hashable, Sendable { case new, identifying, loading, replaying, ready, failed }
 
     /// A record on its way to the disk.

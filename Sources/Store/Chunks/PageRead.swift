@@ -87,7 +87,7 @@ struct PageRead: Sendable {
     }
 
     /// Verifies all parts once they have arrived. Returns nil if any of them is wrong.
-    func pieces(of set: SetID, in log: borrowing SegmentLog) -> [Piece]? {
+    func pieces(of set: SetID, in log: SegmentLog) -> [Piece]? {
         var pieces: [Piece] = []
         for excerpt in excerpts {
             let entry = excerpt.entry

@@ -16,7 +16,7 @@ extension DiskStore {
             return []
         }
         while true {
-            cleaner.items = cleaner.items.drop { !isMovable($0) }
+            while let item = cleaner.items.first, !isMovable(item) { cleaner.items.removeFirst() }
             if !cleaner.items.isEmpty { return readCleaned(now) }
             if let victim = cleaner.victim {
                 guard cleaner.moving == 0 else { return [] }

@@ -18,6 +18,7 @@ package import Base
 
 /// The log of a disk, as a state machine over disk effects.
 package struct SegmentLog: Sendable {
+    private let passing = PassedByAddress()
     enum Phase: Hashable, Sendable {
         case new, readingSuperblock, writingSuperblock, identified, syncing, identifying,
             scanning, ready, failed

@@ -75,7 +75,7 @@ extension DiskStore {
                 scrubber.queue = zip(segments, scan.found).map { (segment: $0, items: $1) }
                     .reversed()
             }
-            scrubber.items = scrubber.items.drop { !isListed($0) }
+            while let item = scrubber.items.first, !isListed(item) { scrubber.items.removeFirst() }
             if !scrubber.items.isEmpty { return [readScrubbed(now)] }
             guard beginSegment() else {
                 scrubber.progress.isComparing = true
