@@ -1,0 +1,16 @@
+// What common operations cost, and the way past one leader.
+
+import Glibc
+import Testing
+
+@Suite(.serialized) struct CapacityTests {
+    @Test("Common operations keep their budgets of allocations, locks and clock reads")
+    func budgets() throws {
+        let cell = try Cell()
+        defer { cell.remove() }
+        print(try cell.check("budgets.check").output)
+    }
+
+    @Test("A second cell is mounted inside the first", .enabled(if: geteuid() == 0, "needs root"))
+    func twoCells() throws { try checkOnTwoMounts("nesting.two_cells") }
+}

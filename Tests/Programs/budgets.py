@@ -1,0 +1,97 @@
+"""The allocations, locks and clock reads of common operations, in the mount and in the servers.
+
+A change that needs more must raise its budget here. Each count is the lower quartile of single
+operations, so periodic work does not enter it.
+"""
+
+import mmap
+import os
+import random
+import struct
+import subprocess
+from pathlib import Path
+
+from support import CELL, FIRST, FOLDER, SECOND, martlet, pid, put
+
+PAGE, SAMPLES = 4096, 400
+COUNTERS = FOLDER / "counters"
+ROLES = {"mounts": "mount*", "masters": "master-*", "chunk servers": "chunkserver-*"}
+# (allocations, locks, clock reads), summed over all processes of a role.
+BUDGETS = {
+    "create at the leader": {"mounts": (80, 160, 70), "masters": (235, 105, 90)},
+    "lookup at the leader": {"mounts": (19, 41, 25), "masters": (10, 7, 11)},
+    "delegated create": {"mounts": (43, 95, 38)},
+    "small read": {"mounts": (42, 64, 30), "chunk servers": (28, 30, 25)},
+    "synced write": {"mounts": (75, 116, 34), "chunk servers": (200, 100, 80)},
+}
+
+
+def start_cell():
+    library, source = FOLDER / "counters.so", Path(__file__).with_name("counters.c")
+    options = ["-O2", "-shared", "-fPIC", "-Wall", "-Wextra", "-Werror"]
+    subprocess.run(["clang", *options, "-o", library, source], check=True)
+    COUNTERS.mkdir()
+    os.mkdir(SECOND)
+    counted = os.environ | {"LD_PRELOAD": str(library), "COUNTERS": str(COUNTERS)}
+    martlet("up", CELL, "--segment-size", "8MiB", "--mount", FIRST, env=counted)
+    martlet("mount", CELL, SECOND, "-o", "sync", env=counted)
+
+
+def counters(pattern):
+    """Returns a function that reads the totals of the matching processes."""
+    maps = []
+    for member in (CELL / "pids").glob(pattern):
+        with open(COUNTERS / str(pid(member.name)), "r+b") as file:
+            maps.append(mmap.mmap(file.fileno(), 0))
+    return lambda: [sum(kind) for kind in zip(*(struct.unpack("3Q", m) for m in maps), strict=True)]
+
+
+def measure(operation, roles):
+    readers = {role: counters(ROLES[role]) for role in roles}
+    totals = {role: [] for role in roles}
+    for number in range(SAMPLES):
+        operation(number)
+        for role, read in readers.items():
+            totals[role].append(read())
+    return {
+        role: tuple(
+            sorted(rows[n][kind] - rows[n - 1][kind] for n in range(1, SAMPLES))[SAMPLES // 4]
+            for kind in range(3)
+        )
+        for role, rows in totals.items()
+    }
+
+
+def operations():
+    def creator(path):
+        os.mkdir(path)
+        directory = os.open(path, os.O_RDONLY)
+        flags = os.O_WRONLY | os.O_CREAT
+        return directory, lambda n: os.close(os.open(f"f{n}", flags, dir_fd=directory))
+
+    directory, create = creator(f"{SECOND}/shared")
+    yield "create at the leader", create
+    yield "lookup at the leader", lambda n: os.stat(f"f{n}", dir_fd=directory)
+    yield "delegated create", creator(f"{FIRST}/own")[1]
+
+    generator = random.Random(1)
+    put(FOLDER / "data", generator.randbytes(SAMPLES * 16 * PAGE))
+    martlet("put", FOLDER / "data", "/data")
+    offsets = [block * 16 * PAGE for block in generator.sample(range(SAMPLES), SAMPLES)]
+    reader, page = os.open(f"{FIRST}/data", os.O_RDONLY | os.O_DIRECT), mmap.mmap(-1, PAGE)
+    yield "small read", lambda n: os.preadv(reader, [page], offsets[n])
+    writer = os.open(f"{FIRST}/log", os.O_WRONLY | os.O_CREAT)
+    yield "synced write", lambda _: (os.write(writer, page), os.fsync(writer))
+
+
+def check():
+    start_cell()
+    faults = []
+    for name, operation in operations():
+        for role, counts in measure(operation, BUDGETS[name]).items():
+            budget = BUDGETS[name][role]
+            print(line := f"{name}, {role}: {counts}; the budget is {budget}")
+            # The lower bound shows that the operation takes its path, and that the counters work.
+            if not all(most / 3 <= n <= most for n, most in zip(counts, budget, strict=True)):
+                faults.append(line)
+    assert not faults, "\n".join(faults)
