@@ -91,7 +91,7 @@ extension FileTree {
     ) throws(FileError) -> Outcome {
         let parent = try directorySlot(creation.parent)
         let isNamed = !creation.name.isEmpty
-        if isNamed, find(creation.name, in: parent) != nil { throw .exists }
+        guard !isNamed || find(creation.name, in: parent) == nil else { throw .exists }
         if let inode = creation.inode {
             guard isReserved(inode, by: session) else { throw .invalid }
         }
@@ -101,7 +101,8 @@ extension FileTree {
         let hasRoom = creation.isHeld && locks.hasRoom(for: session)
         if creation.isHeld, !delegatesFile, creation.kind != .directory { throw .invalid }
         if creation.isHeld, !delegatesFile, !hasRoom { throw .noLocks }
-        let inherited = inherit(creation, creation.kind == .symlink ? 0o777 : creation.mode)
+        let mode = creation.kind == .symlink ? 0o777 : creation.mode
+        let inherited = inherit(creation, mode)
         var record = newRecord(creation, mode: inherited.mode, in: parent)
         if !inherited.lists.isEmpty { record.flags.insert(.accessList) }
         if creation.kind == .directory {
@@ -137,7 +138,7 @@ extension FileTree {
         return .created(attributes(slot), layout(slot, first: 0, count: 1))
     }
 
-    @inline(never) private func newRecord(_ creation: Creation, mode: UInt16, in parent: Int)
+    private func newRecord(_ creation: Creation, mode: UInt16, in parent: Int)
         -> InodeRecord
     {
         var record = InodeRecord(generation: 0, kind: creation.kind)

@@ -53,11 +53,12 @@ extension MasterCore {
         }
     }
 
-    private var leaderHint: MasterID? { local.log.paxos?.leaderHint(now: context.now) }
+    private var leaderHint: MasterID? {
+        @inline(never) get { local.log.paxos?.leaderHint(now: context.now) }
+    }
     /// The leader, if it is another master.
     private var otherLeader: MasterID? {
-        guard let leader = leaderHint, leader != context.id else { return nil }
-        return leader
+        @inline(never) get { leaderHint.flatMap { [id = context.id] in $0 == id ? nil : $0 } }
     }
 
     private mutating func redirect(_ address: ReplyAddress) {

@@ -24,9 +24,10 @@ extension DiskStore {
             }
             cleaner.isStuck = false
             let room = log.room
-            let lacksRoom = room < cleaningStart && room + idleBytes() < cleaningStart
+            var lacksRoom = false
+            if room < cleaningStart { lacksRoom = room + idleBytes() < cleaningStart }
             cleaner.isHungry = false
-            guard lacksRoom || isWasteful() else {
+            if !lacksRoom, !isWasteful() {
                 cleaner.queue = []
                 cleaner.scan = nil
                 return []
