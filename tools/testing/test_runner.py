@@ -3,6 +3,8 @@
 import io
 import os
 import re
+import select
+import shlex
 import signal
 import subprocess
 import tempfile
@@ -18,7 +20,7 @@ from . import stages, swift
 from .__main__ import environment
 from .jobs import ROOT, Job, Load, Stage
 from .records import FAILED, NOT_RUN, PASSED, Records, Tree
-from .runner import Runner, can_isolate
+from .runner import ISOLATE, Runner, can_isolate
 
 # Like SwiftPM and the Swift driver, `timeout` starts a new process group.
 HANG_ONCE = "test -e pid || timeout 1h sh -c 'echo $$ >new; mv new pid; exec sleep infinity'"
@@ -116,6 +118,25 @@ class RunnerTests(unittest.TestCase):
         job = self.job("a", "setsid sleep infinity & echo $! >pid; until pgrep -s $!; do :; done")
         self.resume(Stage("s", "", (replace(job, starts_cells=True),)))
         self.await_end_of_child()
+
+    @unittest.skipUnless(can_isolate(), "needs root")
+    def test_a_job_with_cells_aborts_only_its_own_mounts(self) -> None:
+        (self.root / "mount point").mkdir()
+        device = self.enterContext(open("/dev/fuse", "r+b", buffering=0)).fileno()
+        # The device of an aborted mount reports POLLERR.
+        errors = select.poll()
+        errors.register(device, select.POLLERR)
+        # The nested job inherits the mount.
+        script = f"""mount --internal-only -t fuse.test test '{self.root}/mount point' \
+                -o fd={device},rootmode=40000,user_id=0,group_id=0
+            {shlex.join(ISOLATE)} true; touch {self.root}/ready; cat"""
+        command = [*ISOLATE, "sh", "-ec", script]
+        with subprocess.Popen(command, stdin=subprocess.PIPE, pass_fds=[device]) as job:
+            self.eventually((self.root / "ready").exists)
+            self.assertFalse(errors.poll(0))
+            # Like a thread that waits in the kernel, this keeps the namespace and its mounts.
+            self.enterContext(open(f"/proc/{job.pid}/ns/mnt", "rb"))
+        self.assertTrue(errors.poll(0))
 
     def test_a_job_ends_no_process_of_another(self) -> None:
         other = self.enterContext(subprocess.Popen(["cat"], stdin=subprocess.PIPE))
