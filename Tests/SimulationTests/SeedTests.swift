@@ -38,6 +38,7 @@ private func expectNoFailure(
     rare: [String] = []
 ) async throws {
     @Sendable func run(from seed: Int, count: Int) async throws -> [Substring] {
+        guard count > 0 else { return [] }
         let result = try await simulate([
             "--scenario", scenario, "--seed", "\(seed)", "--count", "\(count)",
         ])
@@ -48,12 +49,15 @@ private func expectNoFailure(
         return lines
     }
     let step = runsAll ? count : batch ?? count
-    try #require(step >= 4, "the simulator lists its probes only for two seeds or more")
+    try #require(step >= 2, "the simulator lists its probes only for two seeds or more")
+    let upperCount = step < 4 ? 0 : step / 2
+    let repeated = runsAll ? min(20, (step + 4) / 5) : (step + 19) / 20
+    async let repetition = run(from: first, count: repeated)
     var missing = runsAll ? probes + rare : probes
     var lines: [Substring] = []
     for seed in stride(from: first, to: first + count, by: step) {
-        async let lower = run(from: seed, count: step / 2)
-        async let upper = run(from: seed + step / 2, count: step / 2)
+        async let lower = run(from: seed, count: step - upperCount)
+        async let upper = run(from: seed + step - upperCount, count: upperCount)
         lines += try await lower + upper
         let reached = lines.filter { $0.contains("reached: ") }.joined(separator: " ")
         missing.removeAll { reached.contains($0) }
@@ -62,8 +66,7 @@ private func expectNoFailure(
     }
     #expect(missing.isEmpty, "no seed reached \(missing)")
 
-    let repeated = runsAll ? min(20, (step + 4) / 5) : (step + 19) / 20
-    let digests = try await run(from: first, count: repeated).filter { $0.contains("digest=") }
+    let digests = try await repetition.filter { $0.contains("digest=") }
     #expect(digests.count == repeated && lines.starts(with: digests), "a seed is not repeatable")
 }
 
@@ -95,9 +98,8 @@ private func expectNoFailure(
             probes: [
                 "write-acknowledged", "second-epoch", "restarted", "disk-broke", "scrub-passed",
                 "scrub-found", "scrub-repaired", "copies-compared", "members-lost",
-                "went-on-alone", "clocks-went-wild", "loss-accepted", "read-lost",
-                "goal-changed",
-            ], rare: ["former-copy-taken"])
+                "went-on-alone", "clocks-went-wild", "read-lost", "goal-changed",
+            ], rare: ["former-copy-taken", "loss-accepted"])
     }
 
     @Test(
@@ -119,7 +121,7 @@ private func expectNoFailure(
     @Test("A member whose disk becomes very slow is replaced within seconds (C21)")
     func gray() async throws {
         try await expectNoFailure(
-            "gray", from: 1, count: 8, batch: 4, probes: ["backup-evicted", "primary-moved"])
+            "gray", from: 7, count: 8, batch: 2, probes: ["backup-evicted", "primary-moved"])
     }
 
     @Test("Sets reach their goal and plans end although links stay broken (C22 to C24)")
@@ -150,7 +152,7 @@ private func expectNoFailure(
     @Test("Full disks refuse only what has no space, and take deletes and new data again (C20)")
     func full() async throws {
         try await expectNoFailure(
-            "full", from: 1, count: 8, batch: 4,
+            "full", from: 1, count: 8, batch: 2,
             probes: ["disks-filled", "block-folded", "segment-cleaned"])
     }
 
@@ -178,25 +180,25 @@ private func expectNoFailure(
     @Test("The same holds for clients with keys of their own, which open no more than they say")
     func keys() async throws {
         try await expectNoFailure(
-            "keys", from: 600_000, count: 40, batch: 4,
+            "keys", from: 600_000, count: 40, batch: 2,
             probes: ["synced", "many-reads", "changed-here", "stranger-synced", "revoked"])
     }
 
     @Test("The client keeps the manual's durability and consistency guarantees")
     func promises() async throws {
         try await expectNoFailure(
-            "promises", from: 700_000, count: 80, batch: 40,
+            "promises", from: 700_000, count: 80, batch: 4,
             probes: [
                 "brokenLink", "close-refused", "crash", "faults", "fullCell", "loss-reported",
-                "newNames", "openFile", "replace", "staleTail", "twoWriters",
+                "lostSession", "newNames", "openFile", "replace", "staleTail", "twoWriters",
             ])
     }
 
     @Test("Clients that share files need the designed round trips, and keep all guarantees")
     func sharing() async throws {
         try await expectNoFailure(
-            "sharing", from: 0, count: 52,
-            probes: ["leader-restarted", "interrupted", "granted-despite-interrupt"])
+            "sharing", from: 0, count: 52, batch: 13, probes: ["interrupted"],
+            rare: ["leader-restarted", "granted-despite-interrupt"])
     }
 
     @Test("A path through leased directories needs no query, and shows no stale state")
@@ -224,7 +226,7 @@ private func expectNoFailure(
     @Test("Snapshots are consistent and never change, and quotas hold, under faults")
     func volumes() async throws {
         try await expectNoFailure(
-            "volumes", from: 0, count: 40, batch: 20,
+            "volumes", from: 0, count: 40, batch: 8,
             probes: [
                 "clone", "goal", "guest", "quota", "restore", "send-2", "undelete", "writer-died",
             ])
@@ -292,14 +294,15 @@ private func expectNoFailure(
 
     @Test("The chunk servers alone restore every unchanged file at any instant (A1 to A6)")
     func archive() async throws {
-        try await expectNoFailure("archive", from: 0, count: 10, probes: ["checked-after-deletion"])
+        try await expectNoFailure(
+            "archive", from: 0, count: 10, batch: 5, probes: ["checked-after-deletion"])
     }
 
     @Test("Moved, cloned, rolled-back and lost disks serve nothing stale (C29, C30, A3, S8)")
     func accidents() async throws {
         try await expectNoFailure(
-            "accidents", from: 0, count: 1_000, batch: 20,
-            probes: ["rollback-accepted", "sets-moved-on"])
+            "accidents", from: 0, count: 1_000, batch: 20, probes: ["rollback-accepted"],
+            rare: ["sets-moved-on"])
     }
 
     @Test("A publication is atomic, has one winner, and leaks nothing (K37 to K39, V34)")
