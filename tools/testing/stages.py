@@ -18,10 +18,17 @@ SLOW_SCENARIOS = {
     *("many-power-cuts", "corrupt-two-logs", "clock-skew", "shifted-cell", "cut-off-writer"),
     *("grow-and-shrink", "broken-links", "avoid-slow-disk", "old-hosts"),
 }
+# The model checker's largest scopes belong to the stage long.
+LARGE_SCOPES = {
+    f"ExplorationTests.{model}ScopeTests/{scope}"
+    for model, scopes in {
+        "Replica": ("restart", "survivor", "leases", "slowDisks", "readmission"),
+        "Paxos": ("takeOvers", "duplicates", "slowDisks", "replacement"),
+    }.items()
+    for scope in scopes
+}
 # These start first, so that no job runs alone at the end.
-LONG_JOBS = re.compile(
-    r"\b(Simulation|Alert|Alike|Fault|Key|LayerWorker|ReleasedCell|S3\w*|Transfer)Tests$"
-)
+LONG_JOBS = re.compile(r"\b(Alert|Alike|Fault|Key|LayerWorker|ReleasedCell|S3\w*|Transfer)Tests$")
 
 # Markers in the source of a test.
 SCENARIO = r'Scenario\.isChosen\("(.+?)"\)'
@@ -68,12 +75,17 @@ def lint() -> Iterator[Job]:
         yield Job(f"lint.{name}", tuple(command.split()), Load.WAITING, files)
 
 
+def short_job_name(test: Test) -> str:
+    """A module of unit tests, a suite of cluster tests, or a scenario of the simulator."""
+    if is_seed(test):
+        return test.name
+    return test.group if test.module == CLUSTER else test.module
+
+
 def short_tests(tests: Iterable[Test], bundle: Job = swift.BUNDLE) -> list[Job]:
-    """A job for each module of unit tests, and for each suite of cluster tests."""
     usual = [test for test in tests if not (test.find(SCENARIO) or test.find(HAS_NO_SHORT_FORM))]
-    groups = grouped(usual, lambda test: test.group if test.module == CLUSTER else test.module)
     jobs = []
-    for name, members in groups.items():
+    for name, members in grouped(usual, short_job_name).items():
         is_whole_module = len(members) == sum(test.module == name for test in TESTS)
         pattern = rf"{name}\." if is_whole_module else ""
         jobs.append(tests_job(name, members, builds=(bundle,), pattern=pattern))
@@ -110,7 +122,7 @@ def is_seed(test: Test) -> bool:
 
 
 def is_long(test: Test) -> bool:
-    return bool(
+    return test.name in LARGE_SCOPES or bool(
         test.find(HAS_LONG_FORM) and not (test.find(SCENARIO) or is_s3(test) or is_seed(test))
     )
 
@@ -193,7 +205,7 @@ def mutants() -> Iterator[Job]:
 
 def ci(tree: Tree) -> Iterator[Job]:
     yield from lint()
-    yield from short_tests(TESTS)
+    yield from short_tests(test for test in TESTS if test.name not in LARGE_SCOPES)
     yield from two_scenarios(tree)
     for program, sources in ("explore", "tools/explore"), ("bench", "tools/bench/micro"):
         reads = (*PRODUCT, *swift.UNIT_TESTS_READ, sources)

@@ -201,6 +201,7 @@ class TableTests(unittest.TestCase):
         paths = {path for _, job in self.jobs for path in job.reads}
         self.assertEqual([path for path in paths if not (ROOT / path).exists()], [])
         self.assertLessEqual(stages.SLOW_SCENARIOS, {job.name for _, job in self.jobs})
+        self.assertLessEqual(stages.LARGE_SCOPES, {test.name for test in stages.TESTS})
 
     def test_a_cluster_suite_reads_the_shared_code_and_its_own(self) -> None:
         (job,) = (job for _, job in self.jobs if job.name == "ClusterTests.LockTests")
