@@ -206,6 +206,13 @@ final class Cell {
         }
     }
 
+    /// Stops members for a copy of their files, which a running server would change or rename.
+    func whileStopped(_ members: [String], _ body: () throws -> Void) throws {
+        for member in members { try signal(member, SIGSTOP) }
+        try body()
+        for member in members { try signal(member, SIGCONT) }
+    }
+
     /// Restarts members on disks that can be made to fail (tools/lossyfs).
     func makeLossy(_ members: [String]) throws {
         try moveDisks(of: members, startLossy)

@@ -75,10 +75,7 @@ import Testing
     /// A copy does not take the processes of the cell for its own, nor runs beside it.
     private func copy(_ cell: Cell) throws {
         let copy = cell.folder + "/copy"
-        // A running server renames files, and `cp` fails if a listed file has disappeared.
-        for member in cell.members { try cell.signal(member, SIGSTOP) }
-        try run(["cp", "-a", cell.path, copy])
-        for member in cell.members { try cell.signal(member, SIGCONT) }
+        try cell.whileStopped(cell.members) { try run(["cp", "-a", cell.path, copy]) }
         try cell.settled()
         let start = try cell.attempt(["up", copy])
         #expect(start.status == 9 && start.errors.contains("is a copy of a cell that is"))

@@ -143,9 +143,7 @@ extension Cell {
     @Test("A clone stops, and a moved disk serves", .enabled(if: Scenario.isChosen("moved-disk")))
     func movedDisk() throws {
         try Cell.withOneReplica { cell, server in
-            try cell.signal(server, SIGSTOP)
-            try cell.shell("cp -a \(cell.path)/\(server) clone")
-            try cell.signal(server, SIGCONT)
+            try cell.whileStopped([server]) { try cell.shell("cp -a \(cell.path)/\(server) clone") }
             let clone = try cell.serve("clone").wait()
             #expect(clone.status == 10 && clone.errors.contains("is in use by"), "\(clone.errors)")
             try cell.kill(server)
@@ -173,9 +171,7 @@ extension Cell {
             }
             try put("/grown")
             try cell.up(["--mount", cell.mount])
-            try cell.signal(server, SIGSTOP)
-            try cell.shell("cp -a \(disk) image")
-            try cell.signal(server, SIGCONT)
+            try cell.whileStopped([server]) { try cell.shell("cp -a \(disk) image") }
             try cell.shell("echo new | dd of=mnt/data conv=notrunc,fsync")
             try cell.shell("cat data >> mnt/grown; m umount mnt")
             try put("/late")
@@ -250,9 +246,7 @@ extension Cell {
         try Cell.withOneReplica { cell, _ in
             let disk = cell.path + "/master-1/disk"
             try cell.awaitArchive()
-            try cell.signal("master-1", SIGSTOP)
-            try cell.shell("cp -a \(disk) image")
-            try cell.signal("master-1", SIGCONT)
+            try cell.whileStopped(["master-1"]) { try cell.shell("cp -a \(disk) image") }
             try cell.shell("echo new >> data; m put data /data")
             try cell.awaitLogMark(on: "chunkserver-1")
             try cell.awaitArchive()
@@ -281,9 +275,7 @@ extension Cell {
             }
             try cell.shell("echo old > data; m put data /data")
             try cell.awaitArchive()
-            for member in old { try cell.signal(member, SIGSTOP) }
-            try forOld("cp -a $d/disk $m")
-            for member in old { try cell.signal(member, SIGCONT) }
+            try cell.whileStopped(old) { try forOld("cp -a $d/disk $m") }
             try cell.shell("echo new >> data; m put data /data")
             try cell.awaitLogMark(on: "chunkserver-3")
             try cell.awaitArchive()
