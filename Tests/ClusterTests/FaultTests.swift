@@ -132,7 +132,9 @@ import Testing
                 let path = name == "file-1" ? "/directory/renamed" : "/" + name
                 #expect(readBytes(cell.mount + path) == content, "\(name)")
             }
-            #expect(readBytes(cell.mount + "/tail").allSatisfy { $0 == 0 })
+            let tail = readBytes(cell.mount + "/tail")
+            let isZeros = memcmp(tail, [UInt8](repeating: 0, count: tail.count), tail.count) == 0
+            #expect(isZeros)
             try writeFile(cell.mount + "/new", [1, 2, 3], sync: true)
             #expect(readBytes(cell.mount + "/new") == [1, 2, 3])
         }

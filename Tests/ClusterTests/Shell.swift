@@ -64,7 +64,7 @@ final class Running {
     /// Kills it with its children and waits a while: what hangs in the kernel stays behind.
     private func destroy() {
         kill(-pid, SIGKILL)
-        _ = poll(limit: 10, everyMicroseconds: 1_000) { !isRunning }
+        _ = poll(limit: 10) { !isRunning }
     }
 
     private static func variables(_ changes: [String: String]) -> [String] {
@@ -98,7 +98,7 @@ final class Running {
     /// Waits for its end; after `limit` seconds it is killed, with its children, and that is an
     /// error.
     func wait(limit: Double = 120) throws -> Outcome {
-        guard poll(limit: limit, everyMicroseconds: 2_000, { !isRunning }), let result else {
+        guard poll(limit: limit, { !isRunning }), let result else {
             destroy()
             let report = result == nil ? "\(command), which could not be killed" : Self.lastReport
             throw TestFailure("no end after \(limit) s: \(report)")
@@ -158,8 +158,6 @@ func readBytes(_ path: String) -> [UInt8] {
     let file = openUncached(path)
     guard file >= 0 else { return [] }
     defer { close(file) }
-    var status = stat()
-    fstat(file, &status)
     var bytes: [UInt8] = []
     var buffer = [UInt8](repeating: 0, count: 1 << 20)
     while true {

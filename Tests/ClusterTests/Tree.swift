@@ -52,8 +52,8 @@ struct TreeMaker {
         } else if random.chance(1, of: 2) {
             try writeFile(path, noise(size, seed: random.next()))
         } else {
-            let line = Array("line \(random.next()) of a file that compresses well\n".utf8)
-            let bytes = (0...(size / line.count)).flatMap { _ in line }
+            let line = "line \(random.next()) of a file that compresses well\n"
+            let bytes = Array(String(repeating: line, count: size / line.count + 1).utf8)
             try writeFile(path, Array(bytes.prefix(size)))
         }
         files.append(path)

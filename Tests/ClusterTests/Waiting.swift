@@ -9,14 +9,16 @@ func now() -> Double {
     return Double(time.tv_sec) + Double(time.tv_nsec) / 1e9
 }
 
-/// Returns whether a condition became true within `limit` seconds.
+/// Returns whether a condition became true within `limit` seconds. Each pause is a fifth of the
+/// time waited so far, within `pauses`, so that a long wait takes little CPU time.
 func poll(
-    limit: Double, everyMicroseconds pause: UInt32 = 20_000, _ condition: () throws -> Bool
+    limit: Double, pauses: ClosedRange<Double> = 0.002...0.02, _ condition: () throws -> Bool
 ) rethrows -> Bool {
-    let end = now() + limit
+    let start = now()
     while try !condition() {
-        guard now() < end else { return false }
-        usleep(pause)
+        let waited = now() - start
+        guard waited < limit else { return false }
+        usleep(UInt32(min(max(waited / 5, pauses.lowerBound), pauses.upperBound) * 1e6))
     }
     return true
 }
@@ -31,7 +33,7 @@ func eventually(_ what: String, limit: Double = 30, _ condition: () throws -> Bo
 /// Checks an invariant for as long as a fault must last. A test may rely on no progress from this.
 func throughout(seconds: Double, _ what: String, _ invariant: () throws -> Bool) throws {
     let earlier = Running.lastReport
-    guard try poll(limit: seconds, everyMicroseconds: 100_000, { try !invariant() }) else { return }
+    guard try poll(limit: seconds, pauses: 0.1...0.1, { try !invariant() }) else { return }
     throw failure("not throughout \(seconds) s: \(what)", since: earlier)
 }
 
