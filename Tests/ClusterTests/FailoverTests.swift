@@ -6,7 +6,9 @@ import Testing
 @Suite(.serialized) struct FailoverTests {
     /// With the longest call that the role's death may cause, in seconds, on a machine of its own;
     /// on another one, calls take longer in peace too.
-    @Test("Kills of", arguments: [("leader", 1.0), ("primary", 5.0), ("backup", 3.0)])
+    @Test(
+        "Kills of", .enabled(if: Scenario.isFull),
+        arguments: [("leader", 1.0), ("primary", 5.0), ("backup", 3.0)])
     func kills(role: String, target: Double) throws {
         let isLeader = role == "leader"
         try Scenario.run(
@@ -16,7 +18,7 @@ import Testing
             try scenario.workload.progress(syncs: 10, reads: 10, limit: 120)
             let calm = try scenario.workload.stalls()
             let bound = (3 * target + 10 * max(calm.write, calm.read)) / Scenario.slowness
-            for _ in 0..<(Scenario.isFull ? 10 : 4) {
+            for _ in 0..<10 {
                 let victim =
                     switch role {
                     case "leader": try cell.leader()

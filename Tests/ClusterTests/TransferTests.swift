@@ -65,7 +65,7 @@ import Testing
         try Cell.with { cell in
             let tree = cell.folder + "/tree"
             var maker = TreeMaker(seed: 1, root: tree)
-            try maker.make(files: 1_200, large: 40)
+            try maker.make(files: 1_200, large: Scenario.isFull ? 40 : 10)
             try run(["cp", "-a", tree, cell.mount + "/copied"])
             // The mount has the directories for itself now.
             try cell.martlet("get", "-r", "/copied", cell.folder + "/got")

@@ -103,7 +103,7 @@ private func expectNoFailure(
     }
 
     @Test(
-        "Seeds that found something once",
+        "Seeds that found something once", .enabled(if: runsAll),
         arguments: [
             ("network", 26), ("network", 48), ("masters", 583), ("masters", 2_004_545),
             ("masters", 2_004_897),

@@ -34,7 +34,7 @@ LONG_JOBS = re.compile(r"\b(Alert|Alike|Fault|Key|LayerWorker|ReleasedCell|S3\w*
 SCENARIO = r'Scenario\.isChosen\("(.+?)"\)'
 UPGRADE = r"Scenario\.older"
 HAS_LONG_FORM = r"Scenario\.isFull|MARTLET_ALL"
-HAS_NO_SHORT_FORM = r"\.enabled\(if: .*Scenario\.(isFull|older)"
+HAS_NO_SHORT_FORM = r"\.enabled\(if: .*(Scenario\.(isFull|older)|runsAll)"
 FULL = "MARTLET_ALL=1"
 
 # Debian 12 has no ruff, and its S3 clients predate the checksums that are sent today.
@@ -220,7 +220,7 @@ def table(tree: Tree) -> list[Stage]:
             "lint, unit tests, a few simulator seeds, cluster tests and two scenarios",
             tuple(ci(tree)),
             needs=(machine.fuse,),
-            installs=(LINTERS, S3_CLIENTS, "unpack_prometheus"),
+            installs=(f"{LINTERS} & {S3_CLIENTS}; wait $!", "unpack_prometheus"),
         ),
         # The simulator's short build precedes those of other trees, so its seeds run meanwhile.
         Stage("seeds", "the whole range of simulator seeds", tuple(at_full_length(is_seed))),
