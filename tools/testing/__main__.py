@@ -14,6 +14,7 @@ from . import quick, stages
 from .jobs import PROGRAMS, ROOT, Job, Stage
 from .records import PASSED, Records, Tree
 from .runner import Runner
+from .swift import BUNDLE
 
 BUILD = ROOT / ".build"
 BASICS = 'check_swift; install_packages "${BUILD_PACKAGES[@]}" "${TEST_PACKAGES[@]}"'
@@ -110,6 +111,9 @@ def run(plan: Plan, records: Records) -> tuple[Runner, bool]:
     with lock():
         if plan and not prepare(BASICS):
             sys.exit(2)
+        # The longest build needs none of the packages that the stages install.
+        if any(BUNDLE in job.builds and not stage.lacks() for stage, jobs in plan for job in jobs):
+            runner.start_early(BUNDLE)
         for stage, jobs in plan:
             lacks = stage.lacks()
             if not (lacks or all(map(prepare, stage.installs))):

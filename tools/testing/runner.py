@@ -68,15 +68,20 @@ class Runner:
         self.skipped: list[str] = []
 
     def add(self, stage: Stage, job: Job) -> None:
-        self._add_builds(job)
+        self._add_builds(job.builds)
         self._waiting.append(Task(job, stage, self._records.tree.key(job)))
 
-    def _add_builds(self, job: Job) -> None:
-        for build in job.builds:
+    def _add_builds(self, builds: tuple[Job, ...]) -> None:
+        for build in builds:
             if build not in self._builds:
-                self._add_builds(build)
+                self._add_builds(build.builds)
                 self._builds.add(build)
                 self._waiting.append(Task(build))
+
+    def start_early(self, build: Job) -> None:
+        """Starts a build before the jobs that need it are added."""
+        self._add_builds((build,))
+        self._start_jobs()
 
     def run(self) -> None:
         try:

@@ -162,6 +162,17 @@ class RunnerTests(unittest.TestCase):
         self.assertEqual(self.resume(stage), ["good", "a", "bad", "c"])
         self.assertEqual(self.records().status(stage), (FAILED, "b"))
 
+    def test_an_early_build_starts_at_once_and_is_not_repeated(self) -> None:
+        build = self.job("build")
+        stage = Stage("s", "", (replace(self.job("a"), builds=(build,)),))
+        runner = Runner(self.root / "logs", self.records(), dict(os.environ))
+        runner.start_early(build)
+        self.eventually((self.root / "trace").read_text)
+        runner.add(stage, *stage.jobs)
+        with redirect_stdout(io.StringIO()):
+            runner.run()
+        self.assertEqual((self.root / "trace").read_text().split(), ["build", "a"])
+
     def test_a_job_whose_files_change_meanwhile_is_not_recorded(self) -> None:
         stage = Stage("s", "", (self.job("a", "echo edit >code"),))
         self.resume(stage)
