@@ -100,12 +100,15 @@ def scenarios(tests: Iterable[Test], *variables: str) -> Iterator[Job]:
         yield replace(job, load=Load.ALONE)
 
 
-def two_scenarios(tree: Tree) -> Iterator[Job]:
-    """Each change of the sources selects another pair."""
-    short = scenarios(test for test in TESTS if not test.find(HAS_NO_SHORT_FORM))
-    jobs = [job for job in short if job.name not in SLOW_SCENARIOS]
+def sample(jobs: list[Job], count: int, tree: Tree) -> Iterator[Job]:
+    """Evenly spaced jobs. A hash of the sources selects the first, so that all get their turn."""
     first = int.from_bytes(tree.digest("Sources"))
-    return (jobs[(first + offset) % len(jobs)] for offset in (0, len(jobs) // 2))
+    return (jobs[(first + index * len(jobs) // count) % len(jobs)] for index in range(count))
+
+
+def short_scenarios() -> list[Job]:
+    short = scenarios(test for test in TESTS if not test.find(HAS_NO_SHORT_FORM))
+    return [job for job in short if job.name not in SLOW_SCENARIOS]
 
 
 def at_full_length(is_chosen: Callable[[Test], object]) -> Iterator[Job]:
@@ -205,8 +208,10 @@ def mutants() -> Iterator[Job]:
 
 def ci(tree: Tree) -> Iterator[Job]:
     yield from lint()
-    yield from short_tests(test for test in TESTS if test.name not in LARGE_SCOPES)
-    yield from two_scenarios(tree)
+    yield from short_tests(t for t in TESTS if not (t.name in LARGE_SCOPES or is_seed(t)))
+    seeds = short_tests(filter(is_seed, TESTS))
+    yield from sample(seeds, (len(seeds) + 1) // 2, tree)
+    yield from sample(short_scenarios(), 2, tree)
     for program, sources in ("explore", "tools/explore"), ("bench", "tools/bench/micro"):
         reads = (*PRODUCT, *swift.UNIT_TESTS_READ, sources)
         yield replace(build(program), name=f"build.{program}", reads=reads)
