@@ -5,10 +5,12 @@ operations, so periodic work does not enter it.
 """
 
 import mmap
+import operator
 import os
 import random
 import struct
 import subprocess
+from itertools import pairwise
 from pathlib import Path
 
 from support import CELL, FIRST, FOLDER, SECOND, martlet, pid, put
@@ -24,6 +26,9 @@ BUDGETS = {
     "small read": {"mounts": (42, 64, 30), "chunk servers": (28, 30, 25)},
     "synced write": {"mounts": (75, 116, 34), "chunk servers": (200, 100, 80)},
 }
+# A disk's threads read with pread if the disk has stalled or allows no asynchronous reads. The
+# machine and its load decide that, so this path has its own budget.
+BUDGETS_WITH_PREAD = {("small read", "chunk servers"): (35, 35, 30)}
 
 
 def start_cell():
@@ -43,10 +48,11 @@ def counters(pattern):
     for member in (CELL / "pids").glob(pattern):
         with open(COUNTERS / str(pid(member.name)), "r+b") as file:
             maps.append(mmap.mmap(file.fileno(), 0))
-    return lambda: [sum(kind) for kind in zip(*(struct.unpack("3Q", m) for m in maps), strict=True)]
+    return lambda: [sum(kind) for kind in zip(*(struct.unpack("4Q", m) for m in maps), strict=True)]
 
 
 def measure(operation, roles):
+    """Returns the counts of each single operation, by role."""
     readers = {role: counters(ROLES[role]) for role in roles}
     totals = {role: [] for role in roles}
     for number in range(SAMPLES):
@@ -54,12 +60,19 @@ def measure(operation, roles):
         for role, read in readers.items():
             totals[role].append(read())
     return {
-        role: tuple(
-            sorted(rows[n][kind] - rows[n - 1][kind] for n in range(1, SAMPLES))[SAMPLES // 4]
-            for kind in range(3)
-        )
+        role: [tuple(map(operator.sub, after, before)) for before, after in pairwise(rows)]
         for role, rows in totals.items()
     }
+
+
+def usual_path(name, role, samples):
+    """Returns the budget and the lower quartiles of the path that most samples took."""
+    paths = {}
+    for *counts, preads in samples:
+        budget = (preads and BUDGETS_WITH_PREAD.get((name, role))) or BUDGETS[name][role]
+        paths.setdefault(budget, []).append(counts)
+    budget, rows = max(paths.items(), key=lambda path: len(path[1]))
+    return budget, tuple(sorted(kind)[len(rows) // 4] for kind in zip(*rows, strict=True))
 
 
 def operations():
@@ -88,8 +101,8 @@ def check():
     start_cell()
     faults = []
     for name, operation in operations():
-        for role, counts in measure(operation, BUDGETS[name]).items():
-            budget = BUDGETS[name][role]
+        for role, samples in measure(operation, BUDGETS[name]).items():
+            budget, counts = usual_path(name, role, samples)
             print(line := f"{name}, {role}: {counts}; the budget is {budget}")
             # The lower bound shows that the operation takes its path, and that the counters work.
             if not all(most / 3 <= n <= most for n, most in zip(counts, budget, strict=True)):

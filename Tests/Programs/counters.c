@@ -1,5 +1,5 @@
-// Preloaded into Martlet's processes, this counts their allocations, locks and clock reads in the
-// file $COUNTERS/PID, as three 64-bit integers.
+// Preloaded into Martlet's processes, this counts their allocations, locks, clock reads and calls
+// of pread in the file $COUNTERS/PID, as four 64-bit integers.
 
 #define _GNU_SOURCE
 #include <dlfcn.h>
@@ -13,7 +13,7 @@
 #include <time.h>
 #include <unistd.h>
 
-enum { ALLOCATIONS, LOCKS, CLOCKS, KINDS };
+enum { ALLOCATIONS, LOCKS, CLOCKS, PREADS, KINDS };
 static _Atomic uint64_t early[KINDS], *counts = early;
 
 __attribute__((constructor)) static void start(void) {
@@ -48,4 +48,8 @@ int clock_gettime(clockid_t clock, struct timespec *time) {
     static int (*_Atomic next)(clockid_t, struct timespec *);
     if (!next) next = dlsym(RTLD_NEXT, "clock_gettime");
     return counts[CLOCKS]++, next(clock, time);
+}
+
+ssize_t pread(int file, void *buffer, size_t size, off_t offset) {
+    return counts[PREADS]++, pread64(file, buffer, size, offset);
 }

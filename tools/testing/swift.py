@@ -35,7 +35,11 @@ CLUSTER_TESTS_READ = (
     *("tools/check-alike", "tools/check-coherence", "tools/concurrency.py", "tools/shrinking.py"),
     *("tools/check-volumes", "tools/volume_model"),
 )
-ALSO_READ = {"StyleTests": EVERYTHING, "ClusterTests.TutorialTests": ("docs/TUTORIAL.md",)}
+ALSO_READ = {
+    "StyleTests": EVERYTHING,
+    "ClusterTests.CapacityTests": ("Tests/Programs/counters.c",),
+    "ClusterTests.TutorialTests": ("docs/TUTORIAL.md",),
+}
 
 CLUSTER = "ClusterTests"
 WAITING_MODULES = {

@@ -225,6 +225,10 @@ class TableTests(unittest.TestCase):
         self.assertLessEqual({"LockTests.swift", "locks.py", "Cell.swift", "support.py"}, names)
         self.assertFalse({"LookupTests.swift", "lookups.py"} & names)
 
+    def test_every_test_program_is_an_input_of_a_job(self) -> None:
+        programs = set(swift.within("Tests/Programs", but=["__pycache__"]))
+        self.assertEqual(programs - {path for _, job in self.jobs for path in job.reads}, set())
+
     def test_no_test_uses_the_link_that_builds_replace(self) -> None:
         texts = [" ".join(job.command) for _, job in self.jobs if job.load is not Load.BUILD]
         texts += environment().values()
