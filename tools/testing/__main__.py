@@ -111,11 +111,11 @@ def run(plan: Plan, records: Records) -> tuple[Runner, bool]:
     with lock():
         if plan and not prepare(BASICS):
             sys.exit(2)
+        checked = [(stage, jobs, stage.lacks()) for stage, jobs in plan]
         # The longest build needs none of the packages that the stages install.
-        if any(BUNDLE in job.builds and not stage.lacks() for stage, jobs in plan for job in jobs):
+        if any(BUNDLE in job.builds for _, jobs, lacks in checked if not lacks for job in jobs):
             runner.start_early(BUNDLE)
-        for stage, jobs in plan:
-            lacks = stage.lacks()
+        for stage, jobs, lacks in checked:
             if not (lacks or all(map(prepare, stage.installs))):
                 lacks = ["an installation has failed"]
             if lacks:

@@ -225,7 +225,7 @@ def table(tree: Tree) -> list[Stage]:
             "lint, unit tests, a few simulator seeds, cluster tests and two scenarios",
             tuple(ci(tree)),
             needs=(machine.fuse,),
-            installs=(f"{LINTERS} & {S3_CLIENTS}; wait $!", "unpack_prometheus"),
+            installs=(LINTERS, S3_CLIENTS, "unpack_prometheus"),
         ),
         # The simulator's short build precedes those of other trees, so its seeds run meanwhile.
         Stage("seeds", "the whole range of simulator seeds", tuple(at_full_length(is_seed))),
