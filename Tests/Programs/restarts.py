@@ -26,6 +26,7 @@ from support import (
     is_invalidating,
     martlet,
     outlast,
+    stop,
     stopped,
 )
 
@@ -388,7 +389,7 @@ def exclusive():
         file = write(mount / "file", b"synced")
         with stopped("chunkserver"):
             os.write(file, b"lost")
-            mount.process.send_signal(signal.SIGSTOP)
+            stop(mount.process.pid)
         evict.run()
         replace.run()
         try:

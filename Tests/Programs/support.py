@@ -54,18 +54,22 @@ def pid(member):
     return int((CELL / "pids" / member).read_text().split()[0])
 
 
+def stop(*pids):
+    """The other threads of a process run until one of them has taken the signal."""
+    for each in pids:
+        os.kill(each, signal.SIGSTOP)
+    eventually(
+        "the processes stop",
+        lambda: not any(re.search(r"\) [RS] ", thread_states(each)) for each in pids),
+    )
+
+
 @contextmanager
 def stopped(prefix):
     """Stops the cell's servers whose names have a prefix."""
     pids = [pid(file.name) for file in (CELL / "pids").glob(prefix + "*")]
-    for each in pids:
-        os.kill(each, signal.SIGSTOP)
     try:
-        # The other threads of a process run until one of them has taken the signal.
-        eventually(
-            "the servers stop",
-            lambda: not any(re.search(r"\) [RS] ", thread_states(each)) for each in pids),
-        )
+        stop(*pids)
         yield
     finally:
         for each in pids:

@@ -27,7 +27,8 @@ def select(name):
 
 
 def main(names):
-    sys.path.append(str(Path(__file__).resolve().parents[2] / "tools/bench"))
+    root = Path(__file__).resolve().parents[2]
+    sys.path += [f"{root}/tools/bench", f"{root}/Tests/Programs"]
     from stage import Stage
 
     cases = [case for name in names for case in select(name)]

@@ -17,8 +17,8 @@ from stage import (
     quick,
     refused,
     run,
-    stopped,
 )
+from support import stopped
 
 DENIED = (403, "AccessDenied")
 

@@ -20,8 +20,8 @@ from stage import (
     peak_memory,
     quick,
     refused,
-    stopped,
 )
+from support import stopped
 
 ATTRIBUTE = "user.martlet.s3"
 

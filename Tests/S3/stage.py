@@ -211,19 +211,6 @@ def server_pids(prefix):
 
 
 @contextmanager
-def stopped(prefix):
-    """Stops the cell's servers whose names have a prefix."""
-    pids = server_pids(prefix)
-    for pid in pids:
-        os.kill(pid, signal.SIGSTOP)
-    try:
-        yield
-    finally:
-        for pid in pids:
-            os.kill(pid, signal.SIGCONT)
-
-
-@contextmanager
 def killing(stage, seed):
     """Kills and restarts one gateway or server after the other. Yields the list of victims."""
     chance, ended, victims, failures = random.Random(seed), threading.Event(), [], []

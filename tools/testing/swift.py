@@ -29,7 +29,7 @@ SIMULATOR = ("Tests/Simulation", "Tests/DiskModel", "tools/simulate")
 # What tests read besides PRODUCT and their own sources.
 UNIT_TESTS_READ = (*SIMULATOR, "Tests/Exploration", "Tests/Vectors")
 CLUSTER_TESTS_READ = (
-    "Tests/Programs/run.py",
+    *("Tests/Programs/run.py", "Tests/Programs/support.py"),
     *("Tests/Released", "Tests/S3", "tools/bench/s3_client.py"),
     *("tools/lossyfs", "tools/reconnect", "tools/workload", "tools/monitoring"),
     *("tools/check-alike", "tools/check-coherence", "tools/concurrency.py", "tools/shrinking.py"),
