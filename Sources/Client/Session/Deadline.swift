@@ -12,22 +12,21 @@ package struct Deadline {
     /// Nil: no time limit.
     package let end: Instant?
     private let cancellation: Cancellation?
-    package let begin = BootClock.now()
+    package let begin: Instant
 
     package init(at end: Instant?, cancellation: Cancellation? = nil) {
-        self.end = end
-        self.cancellation = cancellation
+        (begin, self.end, self.cancellation) = (BootClock.now(), end, cancellation)
     }
-    package init(_ length: Interval) { self.init(at: BootClock.now() + length) }
+    package init(_ length: Interval) { self.init(length, nil) }
     package init(_ length: Interval?, _ cancellation: Cancellation?) {
-        self.init(at: length.map { BootClock.now() + $0 }, cancellation: cancellation)
+        let now = BootClock.now()
+        (begin, end, self.cancellation) = (now, length.map { now + $0 }, cancellation)
     }
 
     /// Whether the call is cancelled and has lasted at least one poll interval.
-    var isCancelled: Bool {
-        guard let cancellation else { return false }
-        let now = BootClock.now()
-        return now - begin >= Self.poll && cancellation.isCancelled(at: now)
+    var isCancelled: Bool { cancellation != nil && isCancelled(at: BootClock.now()) }
+    private func isCancelled(at now: Instant) -> Bool {
+        now - begin >= Self.poll && cancellation?.isCancelled(at: now) == true
     }
 
     /// Limits the timeout of one attempt to the remaining time.
@@ -41,8 +40,9 @@ package struct Deadline {
     }
     /// Errors: interrupted, timedOut.
     package func check() throws(FileError) {
-        if isCancelled { throw .interrupted }
-        if let end, BootClock.now() >= end { throw .timedOut }
+        let now = BootClock.now()
+        if isCancelled(at: now) { throw .interrupted }
+        if let end, now >= end { throw .timedOut }
     }
     /// Sleeps. Errors as `check`.
     package func pause(_ interval: Interval) throws(FileError) {
