@@ -70,9 +70,8 @@ package struct CheckpointFiles: Sendable {
     private var writer: Writer?
     private var writers = 0
     // At the start
-    private var waiting = 0
-    /// The large manifests that are being read, by file.
-    private var partial: [UInt8: (header: CheckpointManifest.Header, content: [UInt8])] = [:]
+    /// The manifests that are being read, by file.
+    private var readers: [UInt8: ManifestReader] = [:]
     /// Not tried yet, the oldest first.
     private var found: [Kept] = []
     private var wasThere = false
@@ -112,49 +111,37 @@ package struct CheckpointFiles: Sendable {
         for file in inventory.files {
             if case .checkpoint(let number) = file.file { files.append(number) }
         }
-        waiting = files.count
         if files.isEmpty { return [.none(wasThere: false)] }
-        var outputs: [CheckpointOutput] = []
-        for file in files {
-            outputs.append(
-                .disk(
-                    .read(
-                        issue(.readManifest(file), &log), .checkpoint(file), offset: 0,
-                        length: CheckpointManifest.stride)))
-        }
-        return outputs
+        return files.map { readManifest($0, with: ManifestReader(), &log) }
+    }
+
+    private mutating func readManifest(
+        _ file: UInt8, with reader: ManifestReader, _ log: inout SegmentLog
+    ) -> CheckpointOutput {
+        readers[file] = reader
+        return .disk(
+            .read(
+                issue(.readManifest(file), &log), .checkpoint(file), offset: reader.next.offset,
+                length: reader.next.length))
     }
 
     private mutating func manifestRead(
         _ file: UInt8, _ bytes: [UInt8], _ log: inout SegmentLog
     ) -> [CheckpointOutput] {
-        let stride = CheckpointManifest.stride
-        var earlier = partial.removeValue(forKey: file)
-        earlier?.content += bytes
+        guard var reader = readers.removeValue(forKey: file) else { return [] }
         do throws(DecodeError) {
-            let header: CheckpointManifest.Header =
-                if let earlier { earlier.header } else { try .init(decoding: bytes, identity) }
-            let content =
-                earlier?.content ?? Array(bytes.dropFirst(header.offset).prefix(header.length))
-            // A short read means that the rest is missing.
-            if header.offset >= stride, content.count < header.length, bytes.count == stride {
-                partial[file] = (header, content)
-                let read = DiskEffect.read(
-                    issue(.readManifest(file), &log), .checkpoint(file),
-                    offset: header.offset + content.count,
-                    length: min(stride, header.length - content.count))
-                return [.disk(read)]
+            guard let manifest = try reader.add(bytes, identity) else {
+                return [readManifest(file, with: reader, &log)]
             }
-            let manifest = try CheckpointManifest(header, content: content[...])
             found.append(Kept(file: file, manifest: manifest))
         } catch .version(let format, let found) {
+            // The other file must not be loaded in place of a checkpoint of a later release.
+            readers = [:]
             return [.failed(.version(format, found: found))]
         } catch {
-            // Zeros: the first one was never finished.
-            wasThere = wasThere || earlier != nil || bytes.isEmpty || !bytes.allSatisfy { $0 == 0 }
+            wasThere = wasThere || !reader.isBlank
         }
-        waiting -= 1
-        guard waiting == 0 else { return [] }
+        guard readers.isEmpty else { return [] }
         found.sort { $0.manifest.plan.slot < $1.manifest.plan.slot }
         return loadNext(&log)
     }

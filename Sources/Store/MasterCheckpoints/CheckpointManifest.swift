@@ -73,7 +73,7 @@ package struct CheckpointManifest: Hashable, Sendable {
         guard Checksum(of: content) == header.checksum else { throw .checksum("checkpoint") }
         var items = ByteReader(content)
         let plan = try CheckpointPlan(decoding: items.readBytes(bound: CheckpointPlan.byteBound))
-        let note = Array(try items.readBytes(bound: Self.noteBound))
+        let note = try items.readArray(bound: Self.noteBound)
         let position = LogPosition(
             generation: try items.read(), offset: try items.read(), number: try items.read())
         let segments = try items.readList(bound: items.remaining) { (reader) throws(DecodeError) in
