@@ -2,17 +2,6 @@
 
 import Base
 
-/// A hash of a name, or an inode. A collision only adds holders to a removed file (K13).
-struct FileKey: Identifier {
-    let rawValue: UInt64
-
-    static func inode(_ inode: InodeID) -> FileKey { FileKey(rawValue: inode.rawValue) }
-    static func name(_ place: NamePlace) -> FileKey {
-        let directory = place.parent.rawValue &* 0x9E37_79B9_7F4A_7C15
-        return FileKey(rawValue: directory ^ UInt64(Checksum(of: place.name).value))
-    }
-}
-
 /// Sessions that have just resolved a name and may be about to open the file. They count as
 /// holders if the file loses its last name, so that their `open` does not fail (K13).
 struct RecentLookups: Sendable {
