@@ -81,6 +81,27 @@ import Testing
         digest.bytes.map { String($0 >> 4, radix: 16) + String($0 & 15, radix: 16) }.joined()
     }
 
+    @Test("An HMAC depends on no earlier or concurrent key")
+    func keysOfDigests() async {
+        // The expected values come from Python's hmac module.
+        let cases = [
+            (131, [170, 92, 92, 45]),
+            (32, [61, 139, 47, 162]),
+            (0, [61, 122, 251, 102]),
+            (1, [79, 98, 67, 108]),
+        ]
+        await withDiscardingTaskGroup { group in
+            for _ in 0..<4 {
+                group.addTask {
+                    for (length, expected) in repeatElement(cases, count: 500).joined() {
+                        let mac = Digest(hmacOf: [1], key: Array(repeating: 7, count: length))
+                        #expect(Array(mac.bytes.prefix(4)) == expected.map(UInt8.init))
+                    }
+                }
+            }
+        }
+    }
+
     @Test("SHA-256 and HMAC give the published values")
     func digests() {
         #expect(

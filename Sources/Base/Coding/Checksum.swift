@@ -41,18 +41,17 @@ package struct Digest: Hashable, Sendable {
     /// The SHA-256 of bytes.
     package init(sha256 message: [UInt8]) {
         bytes = [UInt8](unsafeUninitializedCapacity: 32) { buffer, count in
-            _ = SHA256(message, message.count, buffer.baseAddress)
+            let status = martlet_sha256(message, message.count, buffer.baseAddress)
+            precondition(status != 0, "SHA-256 failed")
             count = 32
         }
     }
     /// The HMAC-SHA-256 of bytes under a key.
     package init(hmacOf message: [UInt8], key: [UInt8]) {
         bytes = [UInt8](unsafeUninitializedCapacity: 32) { buffer, count in
-            var length: UInt32 = 0
-            _ = HMAC(
-                EVP_sha256(), key, Int32(key.count), message, message.count, buffer.baseAddress,
-                &length)
-            precondition(length == 32, "HMAC failed")
+            let status = martlet_hmac(
+                key, Int32(key.count), message, message.count, buffer.baseAddress)
+            precondition(status != 0, "HMAC failed")
             count = 32
         }
     }
