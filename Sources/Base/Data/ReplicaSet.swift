@@ -111,32 +111,6 @@ package struct LearnerProgress: Hashable, Listed {
         Field("in so many ms", \.milliseconds, .integer))
 }
 
-package struct PeerAddress: Hashable, Coded {
-    /// `host:port`; empty where it listens on a Unix socket only.
-    package var network: String
-    /// Path of a Unix socket; empty where there is none.
-    package var socket: String
-    /// Boot id of its machine: the Unix socket is for peers with the same one.
-    package var machine: String
-
-    package init(network: String, socket: String, machine: String) {
-        self.network = network
-        self.socket = socket
-        self.machine = machine
-    }
-    /// Three texts.
-    package func encode(into writer: inout ByteWriter) {
-        writer.write(network)
-        writer.write(socket)
-        writer.write(machine)
-    }
-    package init(from reader: inout ByteReader) throws(DecodeError) {
-        network = try reader.readString(bound: 300)
-        socket = try reader.readString(bound: 108)
-        machine = try reader.readString(bound: 64)
-    }
-}
-
 package struct DiskLocation: Hashable, Coded {
     package var disk: DiskID
     package var server: ServerID
