@@ -6,29 +6,33 @@
 //  3. The current lane is empty only if the whole queue is. No other lane is empty.
 
 @usableFromInline package struct FairQueue<Element: Sendable>: Sendable {
-    /// The elements of one tenant.
-    @usableFromInline struct Lane: Sendable {
-        /// The older elements, oldest last.
-        @usableFromInline var front: [Element] = []
-        @usableFromInline var back: [Element] = []
+    /// A queue in two arrays, so that a removal does not move the other items.
+    @usableFromInline struct Line<Item: Sendable>: Sendable {
+        /// The older items, oldest last.
+        @usableFromInline var front: [Item] = []
+        @usableFromInline var back: [Item] = []
 
         @inlinable init() {}
         @inlinable var count: Int { front.count + back.count }
+        @inlinable var items: [Item] { front.reversed() + back }
 
-        @inlinable mutating func popFirst() -> Element? {
+        @inlinable mutating func popFirst() -> Item? {
             if front.isEmpty {
                 swap(&front, &back)
-                front.reverse()
+                // An array's own `reverse` copies its items. A buffer moves them.
+                if front.count > 1 { front.withUnsafeMutableBufferPointer { $0.reverse() } }
             }
             return front.popLast()
         }
     }
+    /// The elements of one tenant.
+    @usableFromInline typealias Lane = Line<Element>
 
     /// The tenant that is served next, and its lane.
     @usableFromInline var tenant = Tenant(key: 0)
     @usableFromInline var current = Lane()
     /// The other tenants in the order of service, and their lanes.
-    @usableFromInline var rotation: [Tenant] = []
+    @usableFromInline var rotation = Line<Tenant>()
     @usableFromInline var lanes: [Tenant: Lane] = [:]
     @usableFromInline var total = 0
 
@@ -41,12 +45,7 @@
 
     /// All elements, grouped by tenant.
     @inlinable package var elements: [Element] {
-        var all: [Element] = []
-        for lane in [current] + rotation.compactMap({ lanes[$0] }) {
-            all.append(contentsOf: lane.front.reversed())
-            all.append(contentsOf: lane.back)
-        }
-        return all
+        current.items + rotation.items.flatMap { lanes[$0]?.items ?? [] }
     }
 
     @inlinable package func count(of owner: Tenant) -> Int {
@@ -58,7 +57,7 @@
         total += 1
         guard owner != tenant else { return current.back.append(element) }
         lanes[owner, default: Lane()].back.append(element)
-        if lanes.count > rotation.count { rotation.append(owner) }
+        if lanes.count > rotation.count { rotation.back.append(owner) }
     }
 
     @inlinable package mutating func popFirst() -> Element? {
@@ -83,11 +82,12 @@
     }
 
     @inlinable mutating func rotate() {
-        guard let next = rotation.first, let lane = lanes.removeValue(forKey: next) else { return }
-        rotation.removeFirst()
+        guard let next = rotation.popFirst(), let lane = lanes.removeValue(forKey: next) else {
+            return
+        }
         if current.count > 0 {
             lanes[tenant] = current
-            rotation.append(tenant)
+            rotation.back.append(tenant)
         }
         (tenant, current) = (next, lane)
     }
