@@ -30,6 +30,13 @@ struct HostedSet: Sendable {
 
     init(_ replica: SetReplica) { self.replica = replica }
 
+    /// What a read needs of the replica. The compiler copies the set to call a non-mutating method.
+    mutating func readState(now: Instant)
+        -> (epoch: Epoch, committed: RecordNumber, hasLease: Bool)
+    {
+        (replica.promised, replica.committed, replica.hasLease(now: now))
+    }
+
     /// Steps the replica in place, because a copy costs as much as the step.
     mutating func step(
         _ event: ReplicaEvent, fill: DiskFill, peers: borrowing PeerTable, now: Instant

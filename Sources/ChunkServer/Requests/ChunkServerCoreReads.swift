@@ -92,8 +92,7 @@ extension ChunkServerCore {
         if context.truncation < seen { return refuse(asker, .outdated, index) }
         if isLost(request.chunk, context, index) { return refuse(asker, .damaged, index) }
         let lacksCut = context.cuts.contains { $0.truncation > seen }
-        let epoch = sets[index].replica.promised
-        let committed = sets[index].replica.committed
+        let (epoch, committed, hasLease) = sets[index].readState(now: now)
         if sets[index].isServing, context.epoch == epoch {
             // The masters order the same cut. Who may only read cuts nothing.
             if lacksCut, !context.mayWrite(request.chunk) {
@@ -103,7 +102,7 @@ extension ChunkServerCore {
                 sets[index].trims.hold((asker, request))
                 return logCuts(context, request.chunk, index)
             }
-            if sets[index].replica.hasLease(now: now) {
+            if hasLease {
                 sets[index].leaseWait.noteLease()
                 sets[index].keepLeaseWanted(now: now)
                 return readDisk(
@@ -221,12 +220,11 @@ extension ChunkServerCore {
         }
         if let epoch = read.epoch {
             // Tested after the data was read (C11).
-            guard sets[read.set].replica.isServing, sets[read.set].replica.promised == epoch else {
+            let state = sets[read.set].readState(now: now)
+            guard sets[read.set].isServing, state.epoch == epoch else {
                 return refuse(read.asker, .notServing, read.set)
             }
-            guard sets[read.set].replica.hasLease(now: now) else {
-                return awaitLease(read.asker, read.request, read.set)
-            }
+            guard state.hasLease else { return awaitLease(read.asker, read.request, read.set) }
         } else {
             let first = read.request.backupFrom ?? .none
             guard mayServeReads(read.set, from: first) else {

@@ -167,7 +167,8 @@ extension SetReplica {
     /// after the data was read. A counted learner must grant it too: it may already be a member of
     /// an epoch that this primary has not heard of, and the only member of the epoch after that.
     package func hasLease(now: Instant) -> Bool {
-        isServing && peers.allSatisfy { !$0.isVoter || now < $0.leaseUntil }
+        guard isServing else { return false }
+        return peers.allSatisfy { !$0.isVoter || now < $0.leaseUntil }
     }
 
     mutating func wantLease() {

@@ -55,9 +55,11 @@ extension DiskStore {
     var urgentRoom: UInt64 { part(of: log.totalBytes, percent: 2, segments: 4, ofFew: 3) }
     /// Below this room the cleaner works.
     var cleaningStart: UInt64 {
-        part(
-            of: log.totalBytes, percent: UInt64(configuration.cleaner.startPercent), segments: 6,
-            ofFew: 4)
+        // Inlined into a mutating method, this would copy the store.
+        @inline(never) get {
+            let percent = UInt64(configuration.cleaner.startPercent)
+            return part(of: log.totalBytes, percent: percent, segments: 6, ofFew: 4)
+        }
     }
 
     /// Dead bytes that segments in use may have, beside those that hold nothing alive. With those,
