@@ -42,7 +42,7 @@ import Glibc
         UnsafeMutableRawPointer(address) + Self.size
     }
 
-    @usableFromInline init(extraBytes: Int = 0) {
+    @usableFromInline init(extraBytes: Int) {
         address = UnsafeMutableRawPointer.allocate(
             byteCount: Self.size + extraBytes, alignment: Self.alignment
         )

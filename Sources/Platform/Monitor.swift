@@ -133,22 +133,20 @@ package struct Latch: Sendable {
 /// The system calls of a `Monitor`. They are separate so that its generic methods can be
 /// specialized in other modules.
 @usableFromInline final class Condition {
-    private let mutex = ThreadMutex()
-    private let variable = UnsafeMutablePointer<pthread_cond_t>.allocate(capacity: 1)
+    private let mutex = ThreadMutex(extraBytes: MemoryLayout<pthread_cond_t>.size)
+    private let variable: UnsafeMutablePointer<pthread_cond_t>
     private let rank: LockRank
 
     init(rank: LockRank) {
         self.rank = rank
+        variable = mutex.extra.bindMemory(to: pthread_cond_t.self, capacity: 1)
         var attributes = pthread_condattr_t()
         pthread_condattr_init(&attributes)
         pthread_condattr_setclock(&attributes, CLOCK_MONOTONIC)
         pthread_cond_init(variable, &attributes)
         pthread_condattr_destroy(&attributes)
     }
-    deinit {
-        pthread_cond_destroy(variable)
-        variable.deallocate()
-    }
+    deinit { pthread_cond_destroy(variable) }
 
     @usableFromInline func lock() {
         Host.context?.willLock(rank)

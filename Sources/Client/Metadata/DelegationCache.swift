@@ -56,12 +56,9 @@ final class DelegationCache: Sendable {
     }
 
     /// Runs `body` under the lock. Returns nil if there is no live session.
-    private func withCore<Value>(_ body: (inout DelegatedTree, Instant) -> Value?) -> Value? {
+    private func withCore<Value>(_ body: (inout DelegatedTree) -> Value?) -> Value? {
         guard isEnabled else { return nil }
-        let now = BootClock.now()
-        return state.withLock { state in
-            state.session?.isDead == false ? body(&state.core, now) : nil
-        }
+        return state.withLock { $0.session?.isDead == false ? body(&$0.core) : nil }
     }
 
     /// Like `withCore`, but only while the delegations cannot have passed to another client.
@@ -92,9 +89,9 @@ final class DelegationCache: Sendable {
     ) throws(FileError) -> Value? { try ask { $0.ask(about: inode, now: $1, body) } }
     /// Applies local changes to attributes that the masters have reported.
     func amended(_ reported: [Attributes?]) -> [Attributes?] {
-        withCore { core, _ in reported.map { $0.flatMap(core.amended) } } ?? reported
+        withCore { core in reported.map { $0.flatMap { core.amended($0) } } } ?? reported
     }
-    func serves(_ inode: InodeID) -> Bool { withCore { core, _ in core.serves(inode) } ?? false }
+    func serves(_ inode: InodeID) -> Bool { withCore { core in core.serves(inode) } ?? false }
     func knows(_ inode: InodeID) -> Bool { state.withLock { $0.core.knows(inode) } }
 
     // MARK: Changes
@@ -139,12 +136,12 @@ final class DelegationCache: Sendable {
         let (date, start) = (masters.writeTime(), BootClock.now())
         let isSquashed = masters.ownKey?.squashesRoot ?? false
         return try state.wait(deadline) { state -> (Local<Outcome>, LeaseNeed?)? in
-            let time = date + (BootClock.now() - start)
+            let now = BootClock.now()
+            let time = date + (now - start)
             guard let session = state.session, !session.isDead,
                 let change = isSquashed ? state.core.withoutRoot(change) : change
             else { return (.masters, nil) }
             // Wait for the next renewal: the journal of an expired session would be lost.
-            let now = BootClock.now()
             guard session.hasLease(at: now) else { return nil }
             let need = state.core.leaseNeed(of: change)
             let terms = need.flatMap { writeLeases.admit($0, in: session, hasPass: hasPass) }
@@ -259,7 +256,7 @@ final class DelegationCache: Sendable {
     }
     /// Reads the state of the delegations. Returns nil if there is no live session.
     func inspect<Value>(_ body: (borrowing DelegatedTree) -> Value?) -> Value? {
-        withCore { core, _ in body(core) }
+        withCore { core in body(core) }
     }
 
     /// Runs a change or an open at the masters. No directory is acquired while `body` runs, but one
@@ -319,7 +316,7 @@ final class DelegationCache: Sendable {
 
     /// Pins the delegation of an inode until `leave`. Returns its directory, or nil if the inode is
     /// not delegated.
-    func enter(_ inode: InodeID) -> InodeID? { withCore { core, _ in core.enter(inode) } }
+    func enter(_ inode: InodeID) -> InodeID? { withCore { core in core.enter(inode) } }
     /// Like `enter`. Also returns the time for which the kernel may cache the reply.
     func enterWithTTL(_ inode: InodeID) -> (directory: InodeID, ttl: Interval)? {
         withLeasedCore { core, now in
@@ -349,7 +346,7 @@ final class DelegationCache: Sendable {
     /// Releases removed files. Returns those that only the masters can release.
     func releaseOrphans(_ inodes: [InodeID]) -> [InodeID] {
         defer { wake() }
-        return withCore { core, _ in core.releaseOrphans(inodes) } ?? inodes
+        return withCore { core in core.releaseOrphans(inodes) } ?? inodes
     }
 
     func placeNewFiles(in sets: [SetID]) { state.withLock { $0.core.placeNewFiles(in: sets) } }
@@ -499,7 +496,7 @@ final class DelegationCache: Sendable {
     func stopServing(_ directories: [InodeID]) -> [(
         directory: InodeID, cachedUntil: Instant, files: [InodeID]
     )] {
-        withCore { core, _ in
+        withCore { core in
             core.stopServing(directories)
             return core.leaving.prefix(Limits.unlocks).map {
                 ($0.directory, $0.cachedUntil, core.openFiles(in: $0.directory))
@@ -516,7 +513,7 @@ final class DelegationCache: Sendable {
     }
     /// The files whose content must be settled before a namespace change. Call `moved` afterwards.
     func move(for change: Change) -> [InodeID] {
-        withCore { core, _ in
+        withCore { core in
             let files = core.needingContent(for: change)
             core.move(files)
             return files
@@ -527,7 +524,7 @@ final class DelegationCache: Sendable {
     }
     /// Withdraws an open end, because all writes to the file are committed or lost.
     func closeEnd(of inode: InodeID, _ deadline: Deadline) throws(FileError) {
-        guard withCore({ core, _ in core.hasEnd(of: inode) }) ?? false else { return }
+        guard withCore({ core in core.hasEnd(of: inode) }) ?? false else { return }
         _ = try make(.unlock([.end(of: inode)]), deadline, returnsDelegation: false)
     }
     /// Records access times that the masters have committed.
