@@ -18,17 +18,20 @@ struct ClientBudget {
         var number: Int
         var since: Instant
     }
+    private typealias Load = (requests: Int, bytes: Int)
     private struct Account {
         /// The number of the client key; 0 for the cell key.
         let key: UInt64
         var requests: [RequestNumber: Request] = [:]
         var bytes = 0
 
-        /// Returns the change of `bytes`.
-        mutating func add(_ request: Request, as number: RequestNumber) -> Int {
+        var load: Load { (requests.count, bytes) }
+
+        /// Returns the change of `bytes`, and the new load.
+        mutating func add(_ request: Request, as number: RequestNumber) -> (Int, Load) {
             let growth = request.size - (requests.updateValue(request, forKey: number)?.size ?? 0)
             bytes += growth
-            return growth
+            return (growth, load)
         }
         mutating func remove(_ number: RequestNumber) -> Request? {
             guard let request = requests.removeValue(forKey: number) else { return nil }
@@ -54,10 +57,10 @@ struct ClientBudget {
         guard frame.request != 0 else { return isOver || isOver(connection) }
         let request = Request(
             size: frame.bodyLength, number: RequestNames.number(of: frame), since: now)
-        let growth = accounts[connection, default: Account(key: key)]
+        let (growth, load) = accounts[connection, default: Account(key: key)]
             .add(request, as: RequestNumber(rawValue: frame.request))
         charge(growth, to: key)
-        return isOver || isOver(connection)
+        return isOver || isOver(load, key: key)
     }
     /// Removes and returns the request that a reply answers. Further replies to it return nil.
     mutating func answer(_ request: UInt64, of connection: ConnectionID) -> Request? {
@@ -91,9 +94,12 @@ struct ClientBudget {
     /// Whether a client, or all clients with its key, have too many unanswered requests.
     func isOver(_ connection: ConnectionID) -> Bool {
         guard let account = accounts[connection] else { return false }
-        return account.requests.count >= Limits.requestsPerConnection || isOver(key: account.key)
+        return isOver(account.load, key: account.key)
+    }
+    private func isOver(_ load: Load, key: UInt64) -> Bool {
+        load.requests >= Limits.requestsPerConnection || isOver(key: key)
             || !Tenant.hasRoom(
-                holding: account.key == 0 ? account.bytes : keys[Tenant(key: account.key)],
+                holding: key == 0 ? load.bytes : keys[Tenant(key: key)],
                 total: total, limit: Limits.clientBudget)
     }
     /// Whether a client key has used its share of the budget of all client keys.

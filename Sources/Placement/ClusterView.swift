@@ -257,7 +257,10 @@ package struct ClusterView: Hashable, Sendable {
 
     /// Whether new chunks may go to sets with a member there.
     package func takesChunks(_ id: DiskID) -> Bool {
-        let obstacle = obstacle(id)
+        if let index = position(of: id) { takesChunks(at: index) } else { false }
+    }
+    func takesChunks(at index: Int) -> Bool {
+        let obstacle = sites[index].obstacle
         return obstacle == nil || takesFull && obstacle == .isFull
     }
 }

@@ -91,19 +91,15 @@ package struct Attributes: Hashable, Sendable {
 
     /// 64 bytes, or 72 with the time of birth.
     package func encode(into writer: inout ByteWriter) {
-        writer.write(inode)
-        writer.write(kind.rawValue)
-        writer.write(flags.rawValue | (born == .zero ? 0 : Self.hasBirth))
-        writer.write(mode)
-        writer.write(links)
-        writer.write(user)
-        writer.write(group)
-        writer.write(device)
-        writer.write(volume.rawValue)
-        writer.write(size)
-        writer.write(accessed)
-        writer.write(modified)
-        writer.write(changed)
+        // Most replies have attributes, so they take one write. These fields need no padding.
+        let fields = (
+            inode.rawValue.littleEndian, kind.rawValue,
+            flags.rawValue | (born == .zero ? 0 : Self.hasBirth), mode.littleEndian,
+            links.littleEndian, user.littleEndian, group.littleEndian, device.littleEndian,
+            volume.rawValue.littleEndian, size.littleEndian, accessed.nanoseconds.littleEndian,
+            modified.nanoseconds.littleEndian, changed.nanoseconds.littleEndian
+        )
+        withUnsafeBytes(of: fields) { writer.appendRaw($0) }
         if born != .zero { writer.write(born) }
     }
     /// Reads what `encode` wrote.

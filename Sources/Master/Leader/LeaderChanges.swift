@@ -3,6 +3,8 @@
 //   admit       refuses a change that must not enter the log, and queues the others
 //   nextEntry   parks a change that conflicts with another client, and batches the others (M7)
 //   didApply    updates the leader's unreplicated state, and replies
+//
+// Some methods are `mutating` only because the compiler would copy the leader to call them.
 
 import Base
 import Consensus
@@ -27,9 +29,9 @@ extension Leader {
         }
     }
 
-    private func refusal(of queued: QueuedChange, _ local: LocalMaster, _ context: MasterContext)
-        -> Outcome?
-    {
+    private mutating func refusal(
+        of queued: QueuedChange, _ local: LocalMaster, _ context: MasterContext
+    ) -> Outcome? {
         if local.resources.lacksRoom(for: queued.change), !queued.isSettled(context) {
             // The client must retry if an earlier attempt may still be applied (M12), or if the
             // leadership is moving to a master that may have space.
@@ -265,7 +267,7 @@ extension Leader {
 
     /// Adds the content of delegated directories, a chain or the parent's attributes to a reply.
     /// This saves the client a query.
-    @inline(never) private func extendedReply(
+    @inline(never) private mutating func extendedReply(
         _ outcome: Outcome, to change: Change, by session: SessionID, _ context: MasterContext
     ) -> MetadataReply {
         if case .delegated(let directories) = outcome {

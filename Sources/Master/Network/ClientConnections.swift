@@ -71,7 +71,10 @@ struct ClientConnections: Sendable {
     mutating func takeEffects(from context: inout MasterContext) -> [NodeEffect] {
         routeReplies(&context)
         routed = 0
-        return exchange(&context.effects, with: [])
+        let effects = exchange(&context.effects, with: [])
+        // A busy turn is usually followed by another one.
+        if effects.count > 16 { context.effects.reserveCapacity(effects.count) }
+        return effects
     }
 
     /// Redirects replies for relayed clients to their followers. Call it before a route changes.

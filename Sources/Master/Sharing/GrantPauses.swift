@@ -24,13 +24,12 @@ struct GrantPauses: Sendable {
         now < pauses[directory]?.until ?? now || now < awaited[directory] ?? now
     }
 
-    /// Records whether a change waits for the directories. New grants would starve such a change.
-    mutating func noteChange(in directories: [InodeID], isWaiting: Bool, now: Instant) {
-        guard isWaiting || !awaited.isEmpty else { return }
+    var hasWaitingChanges: Bool { !awaited.isEmpty }
+
+    /// Records whether a change waits for the directory. New grants would starve such a change.
+    mutating func noteChange(in directory: InodeID, isWaiting: Bool, now: Instant) {
         if awaited.count >= Self.capacity { awaited = [:] }
-        for directory in directories {
-            awaited[directory] = isWaiting ? now + Limits.shareTerm : nil
-        }
+        awaited[directory] = isWaiting ? now + Limits.shareTerm : nil
     }
 
     /// Records a recall, and updates the directory's backoff. More holders cause a longer backoff.

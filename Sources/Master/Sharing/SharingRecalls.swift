@@ -56,13 +56,17 @@ extension Sharing {
         if let found = recall(context.metadata.tree.obstacle(to: change, of: session), context) {
             return found
         }
-        var (directories, conflict) = ([InodeID](), Conflict?.none)
-        for inode in context.metadata.tree.leasable(touchedBy: change) {
+        let touched = context.metadata.tree.leasable(touchedBy: change)
+        var conflict: Conflict?
+        for inode in touched {
             guard let directory = context.metadata.tree.home(of: inode) else { continue }
-            directories.append(directory)
             conflict = recallLeases(of: directory, for: session, now: context.now) ?? conflict
         }
-        leasePauses.noteChange(in: directories, isWaiting: conflict != nil, now: context.now)
+        guard conflict != nil || leasePauses.hasWaitingChanges else { return nil }
+        for inode in touched {
+            guard let directory = context.metadata.tree.home(of: inode) else { continue }
+            leasePauses.noteChange(in: directory, isWaiting: conflict != nil, now: context.now)
+        }
         return conflict
     }
 

@@ -370,9 +370,8 @@ package struct ClusterMap: Sendable {
     /// The leader's choice must have the file's fixed `goal`, which may have changed since (V12).
     func accepts(_ count: Int, in set: SetID, goal: UInt8, isReplay: Bool) -> Bool {
         if isReplay { return setTable.contains(set) }
-        guard set != SetID(rawValue: 0), let record = setTable[set] else { return false }
-        return record.configuration.goal == goal && !record.configuration.isLost
-            && Int(record.chunks) + count <= Limits.setChunks
+        guard set != SetID(rawValue: 0) else { return false }
+        return setTable.accepts(count, in: set, goal: goal)
     }
     mutating func addChunk(to set: SetID) { setTable.addChunks(1, to: set) }
     mutating func removeChunks(_ count: Int, from set: SetID) {

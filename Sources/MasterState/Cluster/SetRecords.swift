@@ -105,7 +105,12 @@ struct SetRecords: Sendable {
 
     func count(on disk: DiskID) -> Int { countsByDisk[disk] ?? 0 }
     func contains(_ id: SetID) -> Bool { packed.contains(id) }
-    subscript(id: SetID) -> SetRecord? { packed[id].map(unpack) }
+    subscript(id: SetID) -> SetRecord? { if let set = packed[id] { unpack(set) } else { nil } }
+    /// Whether a set with this goal can take `count` more chunks.
+    func accepts(_ count: Int, in id: SetID, goal: UInt8) -> Bool {
+        guard let set = packed[id] else { return false }
+        return set.goal == goal && !set.isLost && Int(set.chunks) + count <= Limits.setChunks
+    }
 
     func unpack(_ set: Packed) -> SetRecord {
         var configuration = SetConfiguration(

@@ -212,13 +212,17 @@ package enum PlacementPolicy {
             guard isReachable(set), !goal.isShort(set.members.count) else { return nil }
             return assess(set, goal, view).flatMap { $0.isSlow ? nil : $0 }
         }
-        var found: [SetReason] = []
-        found.reserveCapacity(2)
-        // A few draws are enough where most sets are well: no look at thousands of them.
-        for _ in 0..<8 where found.count < 2 {
-            if let reason = draw(&random) { found.append(reason) }
+        var (first, second) = (SetReason?.none, SetReason?.none)
+        // If most sets are usable, a few draws replace a scan of all sets.
+        for _ in 0..<8 {
+            guard let reason = draw(&random) else { continue }
+            if case .some = first {
+                second = reason
+                break
+            }
+            first = reason
         }
-        if found.isEmpty {
+        if case .none = first {
             let usable = view.sets.compactMap { set in
                 assess(set, goal, view).map { (set: set, reason: $0) }
             }
@@ -226,9 +230,12 @@ package enum PlacementPolicy {
             let largest = usable.filter { !best.isShort($0.reason.members) }
                 .preferring { isReachable($0.set) }.map(\.reason).preferring { !$0.isSlow }
             guard !largest.isEmpty else { return nil }
-            found = (0..<2).map { _ in largest[random.below(largest.count)] }
+            first = largest[random.below(largest.count)]
+            second = largest[random.below(largest.count)]
         }
-        guard var best = found.first, let other = found.last else { return nil }
+        guard let first else { return nil }
+        let other = second ?? first
+        var best = first
         // Sets often share their fullest disk. The tie-break gives a new server its share.
         if (cost(other.usedPercent, other.loadClass), other.lowestPercent)
             < (cost(best.usedPercent, best.loadClass), best.lowestPercent)
@@ -239,7 +246,7 @@ package enum PlacementPolicy {
         for _ in 0..<redraws where best.isFillingEarly {
             if let next = draw(&random), !next.isFillingEarly { best = next }
         }
-        let rejected = best.set == other.set ? found[0].set : other.set
+        let rejected = best.set == other.set ? first.set : other.set
         best.preferredTo = rejected == best.set ? nil : rejected
         return SetChoice(set: best.set, reason: best)
     }
@@ -265,9 +272,13 @@ package enum PlacementPolicy {
             set: set.set, members: set.members.count, goal: goal, usedPercent: 0,
             loadClass: UInt64.bitWidth - (set.recentBytes >> 20).leadingZeroBitCount)
         for member in set.members {
-            guard let disk = view.disk(member), view.takesChunks(member) else { return nil }
-            reason.usedPercent = max(reason.usedPercent, disk.usedPercent)
-            reason.lowestPercent = min(reason.lowestPercent, disk.usedPercent)
+            guard let index = view.position(of: member), view.takesChunks(at: index) else {
+                return nil
+            }
+            let disk = view.disks[index]
+            let percent = disk.usedPercent
+            reason.usedPercent = max(reason.usedPercent, percent)
+            reason.lowestPercent = min(reason.lowestPercent, percent)
             reason.loadClass = max(reason.loadClass, disk.loadClass)
             if view.isSlow(disk) { reason.isSlow = true }
             if view.isFillingEarly(disk) { reason.isFillingEarly = true }
