@@ -188,10 +188,16 @@ extension PaxosNode {
         guard isServing, let leader, leader.isOpen, leader.membersSlot <= acceptor.delivered
         else { return }
         if isSick {
+            var stall = leader.stall ?? DiskStall(end: acceptor.log.end)
+            let voters = leader.followers.filter { membership.hasVote($0.id, on: $0.disk) }
+            let best = voters.map(\.durable).max() ?? .none
+            let isLocal = stall.observe(own: acceptor.durable, best: best)
+            self.leader?.stall = stall
             // If no other master can take over, this one keeps leading.
-            try? handOver(to: nil, now: now, &effects)
+            if isLocal { try? handOver(to: nil, now: now, &effects) }
             return
         }
+        self.leader?.stall = nil
         let located = located
         guard located == membership else { return propose(located, &effects) }
         var next: Membership

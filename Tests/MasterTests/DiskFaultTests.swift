@@ -49,6 +49,29 @@ func hungDisk() throws {
     #expect(group.halts.isEmpty)
 }
 
+@Test("A stall of all disks causes no election, even if the leader's disk recovers last (S11)")
+func commonStall() throws {
+    let group = MasterGroup(masters: 3)
+    let session = try #require(group.openSession(1))
+    let leader = try #require(group.leader)
+    let ballot = group.cores[leader]?.paxos?.promised
+    for round in 1...4 {
+        for master in 0..<3 { group.hang(master, true) }
+        let number = RequestNumber(rawValue: UInt64(round))
+        let request = MetadataRequest(
+            session: session, number: number, firstIncomplete: number, change: .renewSession)
+        let id = 1_000 + number.rawValue
+        group.deliver(request.frame(request: id), from: .client(.init(rawValue: id)), to: leader)
+        group.run(milliseconds: 800 + 25 * round)
+        #expect(group.cores[leader]?.paxos?.isSick == true && group.replies[id] == nil)
+        for master in 0..<3 where master != leader { group.hang(master, false) }
+        group.run(milliseconds: 60)
+        group.hang(leader, false)
+        group.run(milliseconds: 540)
+        #expect(group.replies[id] != nil && group.cores[leader]?.paxos?.promised == ballot)
+    }
+}
+
 @Test("A leader that is short of memory refuses new files, and deleting files makes room")
 func fullMemory() throws {
     let group = MasterGroup(masters: 1, servers: 3)

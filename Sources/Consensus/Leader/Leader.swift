@@ -88,6 +88,8 @@ struct Leader: Hashable {
     private(set) var membersSlot = Slot.none
     /// The leadership transfer in progress, if any.
     var handover: Handover?
+    /// Nil while the disk of this master responds.
+    var stall: DiskStall?
     var lease = LeaderLease()
 
     init(ballot: Ballot, membership: Membership, now: Instant) {

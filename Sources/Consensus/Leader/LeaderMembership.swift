@@ -15,6 +15,23 @@ struct Handover: Hashable {
     var since: Instant
 }
 
+/// Decides whether a leader with a hanging disk hands over (S11). Masters may share a device or a
+/// storage system. If all their disks stall together, an election would only prolong the outage.
+struct DiskStall: Hashable {
+    /// The end of the log when the stall was noticed.
+    let end: Slot
+    private var wasOvertaken = false
+
+    init(end: Slot) { self.end = end }
+
+    /// Returns true if a follower's disk has been ahead at two heartbeats in a row. One heartbeat
+    /// proves nothing, because the disks recover from a common stall at slightly different times.
+    mutating func observe(own: Slot, best: Slot) -> Bool {
+        let isOvertaken = best > own && best >= end
+        return exchange(&wasOvertaken, with: isOvertaken) && isOvertaken
+    }
+}
+
 /// Logs are compared by ballot, then length (M2).
 struct LogRank: Comparable {
     var accepted: Ballot

@@ -98,7 +98,7 @@ struct ReplicatedLog: Sendable {
         context.send(.master(master), frame)
     }
 
-    /// Detects a hanging disk. The master then stops leading and does not stand for election (S11).
+    /// Detects a hanging disk. The master then prefers that another one leads (S11).
     mutating func watchFlushes(_ context: inout MasterContext) {
         if !segments.isWriting || segments.durable != flush.durable || flush.since == nil {
             flush = (segments.durable, segments.isWriting ? context.now : nil)
@@ -108,7 +108,7 @@ struct ReplicatedLog: Sendable {
         paxos?.isSick = isLate
         context.report(
             isLate
-                ? "this master cannot lead while its disk hangs; check the disk"
+                ? "this master avoids leading while its disk hangs; check the disk"
                 : "this master's disk responds again")
     }
 
