@@ -250,6 +250,7 @@ extension NodeLoop {
 
     private func add(_ event: NodeEvent) {
         inbox.append(event)
+        if inbox.count == Self.eventsPerPoll { clients.keys.forEach(hold) }
         scheduleTurn()
     }
 
@@ -559,7 +560,10 @@ extension NodeLoop {
 //
 //   a client has too many requests open, or does not read   the server stops reading from it
 //   this lasts longer than a second                         its requests are answered with "busy"
+//   one poll has brought too many events                    no client is read until after the turn
 extension NodeLoop {
+    /// A master handles fewer in a turn, so a backlog collects in its fair queue, not in sockets.
+    private static var eventsPerPoll: Int { 16_384 }
     /// A client is held back when it has more unread reply bytes than this.
     private static var unreadReplies: Int { Limits.unsentBytes / 4 }
 

@@ -84,6 +84,17 @@ private struct Flood {
         #expect(flood[6_000] == .failed(.busy))
     }
 
+    @Test("A tenant that has filled its share of the queue can still renew its sessions (M24)")
+    func renewals() throws {
+        let cell = try Flood()
+        let directory = try cell.makeDirectory(isDelegated: false)
+        let (flood, _) = cell.run(count: 6_400) {
+            request($1 < 6_336 ? creation(0, in: directory) : .renewSession, $0, $1)
+        }
+        #expect(flood[6_335] == .failed(.busy))
+        #expect(flood[6_336...].allSatisfy { if case .orphans? = $0 { true } else { false } })
+    }
+
     @Test("A query is admitted beside a flood, and the next turn has room again")
     func queries() throws {
         let cell = try Flood()
@@ -94,6 +105,24 @@ private struct Flood {
             #expect(quiet != nil && quiet != .failed(.busy))
             #expect(flood.contains(.failed(.busy)) == (count > 100))
         }
+    }
+
+    @Test("Deferred requests keep their client key after their connection has closed")
+    func deferredRequests() throws {
+        let group = MasterGroup(masters: 1, servers: 3) { $0.queriesPerTurn = 1 }
+        group.run(milliseconds: 11_000)
+        let owner = try #require(group.openSession(1))
+        #expect(group.change(owner, 1, .operate(.allow(ClientKey(id: 5, name: "flood")))) == .done)
+        let (connection, numbers) = (ConnectionID(rawValue: 1_000), 1_000..<1_100 as Range<UInt64>)
+        group.deliver(.clientKey(connection, key: 5), to: 0)
+        group.run(milliseconds: 1)
+        for number in numbers {
+            let request = MetadataRequest(session: .none, query: .admin(.operations))
+            group.deliver(request.frame(request: number), from: .client(connection), to: 0)
+        }
+        group.deliver(.disconnected(.client(connection)), to: 0)
+        group.run(milliseconds: 200)
+        #expect(Set(numbers.compactMap { group.replies[$0] }) == [.outcome(.failed(.notPermitted))])
     }
 
     @Test("A request is parked beside a flood of parked requests")

@@ -210,6 +210,29 @@ struct NodeLoopTests {
         third.stop()
     }
 
+    @Test("A burst of many clients reaches the core completely, in turns of a bounded size")
+    func burst() throws {
+        let node = try ToyNode(master(1))
+        defer { node.stop() }
+        let dialer = dialer()
+        defer { dialer.shutDown() }
+        let other = try ToyNode(master(2))
+        defer { other.stop() }
+        let connections = try (0..<48).map { _ in try dialer.connect(to: node.address) }
+        let silent = Frame(kind: .metadataRequest, head: [4])
+        let write = Frame(kind: .writeRequest, head: [1], payload: [1])
+        try node.journal.steps.withLock { _ in
+            for connection in connections {
+                for _ in 0..<800 { connection.start(silent, timeout: .seconds(600)) { _ in } }
+            }
+            // The dialer's loop works in order, so it has then written all requests.
+            _ = try dialer.connect(to: other.address)
+        }
+        for connection in connections { _ = try connection.call(write, timeout: .seconds(60)) }
+        let steps = node.journal.steps.withLock { $0 }
+        #expect(steps.reduce(0, +) > 48 * 800 && steps.allSatisfy { $0 < 18_000 })
+    }
+
     @Test("A client that asks for too much at once is paused, not refused, and goes on")
     func heldBack() throws {
         let node = try ToyNode(master(1))

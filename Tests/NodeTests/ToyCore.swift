@@ -13,14 +13,15 @@ import Wire
 /// What all steps of a core saw; a test looks at it from its own thread.
 final class Journal: Sendable {
     private let events = Mutex<[NodeEvent]>([])
-    private let steps = Mutex(0)
+    /// The number of events in each step. A test that holds this lock stops the loop.
+    let steps = Mutex<[Int]>([])
 
     func add(_ new: [NodeEvent]) {
         events.withLock { $0 += new }
-        steps.withLock { $0 += 1 }
+        steps.withLock { $0.append(new.count) }
     }
     var all: [NodeEvent] { events.withLock { $0 } }
-    var stepCount: Int { steps.withLock { $0 } }
+    var stepCount: Int { steps.withLock { $0.count } }
     /// Waits for an event, 10 s at most.
     func saw(_ test: (NodeEvent) -> Bool) -> Bool {
         for _ in 0..<10_000 {

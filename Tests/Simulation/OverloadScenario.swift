@@ -13,7 +13,7 @@ import Node
 import Wire
 
 final class OverloadScenario: Scenario, WorldObserver, SimClient {
-    private enum Story: String, CaseIterable { case creates, journals, lookups, listings }
+    private enum Story: String, CaseIterable { case creates, journals, lookups, listings, burst }
 
     private struct Client {
         let session: SessionID
@@ -30,8 +30,9 @@ final class OverloadScenario: Scenario, WorldObserver, SimClient {
 
     let world: World
     private let story: Story
-    /// The CPU time of one change, or of 512 bytes of a reply.
+    /// The CPU time of one change, or of 512 bytes of a reply. A refusal takes an eighth.
     private let unit: Interval
+    private let refusal = MetadataReply.outcome(.failed(.busy)).frame().head
     private var place = 0
     private var leader: SimNode?
     private var clients: [Client] = []
@@ -40,7 +41,7 @@ final class OverloadScenario: Scenario, WorldObserver, SimClient {
     private var isFlooding = false
     private var files = 0
     /// The leader's work in its current turn, and the number of its turns.
-    private var work = 0
+    private var work = Interval.zero
     private var turns = 0
 
     init(seed: UInt64, random: inout SeededRandom) {
@@ -74,6 +75,7 @@ final class OverloadScenario: Scenario, WorldObserver, SimClient {
         guard leader != nil else { return world.fail("liveness", "no master leads") }
         prepare()
         guard world.failure == nil else { return }
+        guard story != .burst else { return burst() }
         isFlooding = true
         for _ in 0..<(story == .journals ? 2 : story == .listings ? 4 : 100) {
             for client in clients.indices.dropFirst() { flood(by: client) }
@@ -126,11 +128,20 @@ final class OverloadScenario: Scenario, WorldObserver, SimClient {
                 time: .zero, change: .setAttributes(clients[client].directory, changes))
             let journal = Change.journal(Array(repeating: entry, count: Self.journalLength))
             change(journal, work: Self.journalLength, by: client, done: again)
-        case .lookups: read(.lookup(parent: .root, name: Array("1".utf8)), by: client, done: again)
+        case .lookups, .burst:
+            read(.lookup(parent: .root, name: Array("1".utf8)), by: client, done: again)
         case .listings:
             let listing = Read.readDirectory(.root, after: 0, limit: 256, withAttributes: true)
             read(listing, by: client, done: again)
         }
+    }
+
+    /// Sends so many requests at once that their refusals alone would delay a heartbeat.
+    private func burst() {
+        isFlooding = true
+        for index in 0..<80_000 { flood(by: index % clients.count) }
+        isFlooding = false
+        drain()
     }
 
     // MARK: Checks
@@ -213,6 +224,7 @@ final class OverloadScenario: Scenario, WorldObserver, SimClient {
 
     func received(_ frame: Frame, from _: Int) {
         switch try? MetadataReply(frame) {
+        case .outcome(.failed(.busy)) where story == .burst: calls[frame.request] = nil
         case .outcome(.retry), .outcome(.failed(.busy)):
             world.plan(timer: Int(frame.request), client: place, after: .milliseconds(5))
         case .outcome(.failed(let error)): world.fail("reply", "\(error)")
@@ -227,7 +239,8 @@ final class OverloadScenario: Scenario, WorldObserver, SimClient {
 
     func sends(_ node: SimNode, _ frame: Frame, to peer: Peer) {
         guard frame.kind == .metadataReply else { return }
-        work += (calls[frame.request]?.work ?? 0) + frame.head.count / 512
+        let units = (calls[frame.request]?.work ?? 0) + frame.head.count / 512
+        work = work + (frame.head == refusal ? unit / 8 : unit * Int64(units))
     }
 
     func stepped(_ node: SimNode) {
@@ -236,7 +249,7 @@ final class OverloadScenario: Scenario, WorldObserver, SimClient {
             world.fail("election", "\(story): \(node.name) has changed its role")
         }
         guard node === leader else { return }
-        node.stepDelay = unit * Int64(exchange(&work, with: 0))
+        node.stepDelay = exchange(&work, with: .zero)
         turns += 1
     }
 

@@ -259,8 +259,8 @@ private func expectNoFailure(
     @Test("An overloaded leader keeps leading, serves a quiet client and finishes its checkpoint")
     func overload() async throws {
         try await expectNoFailure(
-            "overload", from: 0, count: 80, batch: 4,
-            probes: ["creates", "journals", "lookups", "listings"])
+            "overload", from: 0, count: 80, batch: 5,
+            probes: ["creates", "journals", "lookups", "listings", "burst"])
     }
 
     @Test("Small writes and reads after a snapshot take the designed requests, and lose nothing")

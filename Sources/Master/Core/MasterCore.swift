@@ -31,7 +31,7 @@ package struct MasterCore: NodeCore, Sendable {
     var leader: Leader?
     /// The supervisors of past leaderships. Their large tables are freed over several turns.
     private var retired: [Supervisor] = []
-    private var inbox = ServerInbox()
+    private var inbox: Inbox
     private var witness = LogTimeWitness()
     private var tags = TagSource()
     var clocks = MasterClocks()
@@ -42,6 +42,7 @@ package struct MasterCore: NodeCore, Sendable {
     package init(_ configuration: MasterConfiguration) {
         context = MasterContext(configuration)
         local = LocalMaster(configuration)
+        inbox = Inbox(queriesPerTurn: configuration.queriesPerTurn)
     }
 
     // MARK: Turns

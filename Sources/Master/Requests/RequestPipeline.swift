@@ -29,6 +29,10 @@ struct RequestPipeline: Sendable {
     /// The changes that are deferred while clients may hold leases from an earlier leader.
     private var deferred = FairQueue<QueuedChange>()
     private var changes = FairQueue<QueuedChange>()
+    /// The renewals for which `changes` had no room. A client that loses its session loses its
+    /// journal, so overload must not refuse them (M24). They alternate with the other changes.
+    private var renewals = FairQueue<QueuedChange>()
+    private var isRenewalNext = false
     /// The changes that `LockQueue` has released. They precede all others.
     private var urgent = Deque<QueuedChange>()
     private var entries: [(tag: PaxosTag, commands: [ProposedCommand])] = []
@@ -47,7 +51,8 @@ struct RequestPipeline: Sendable {
 
     /// The clients whose requests have not been proposed. `proposers` lists the remaining clients.
     var waiters: [ReplyAddress] {
-        let queued: [QueuedChange] = Array(urgent) + changes.elements + deferred.elements
+        let queued: [QueuedChange] =
+            Array(urgent) + [changes, deferred, renewals].flatMap(\.elements)
         return queued.map(\.address) + queries.all.map(\.address) + parked.waiters
     }
     var proposers: [ReplyAddress] { entries.flatMap(\.commands).compactMap(\.origin.address) }
@@ -68,13 +73,14 @@ struct RequestPipeline: Sendable {
         urgent.removeAll { matches($0.request) }
         queued += changes.remove { matches($0.request) }
         queued += deferred.remove { matches($0.request) }
+        queued += renewals.remove { matches($0.request) }
         return queued.map(\.request) + parked.remove(where: matches)
     }
 
     // MARK: Changes
 
     var hasDeferredChanges: Bool { !deferred.isEmpty }
-    private var hasQueuedChanges: Bool { !changes.isEmpty || !urgent.isEmpty }
+    private var hasQueuedChanges: Bool { changes.count + urgent.count + renewals.count > 0 }
     var canProposeChange: Bool { hasQueuedChanges && proposedWork < Self.workInFlight }
     var hasPendingChanges: Bool { hasQueuedChanges || !entries.isEmpty }
 
@@ -89,7 +95,7 @@ struct RequestPipeline: Sendable {
         let hasRoom = Tenant.hasRoom(
             holding: changes.count(of: tenant) + deferred.count(of: tenant),
             total: changes.count + deferred.count + urgent.count, limit: Self.queueLimit)
-        guard hasRoom else { return false }
+        guard hasRoom else { return enqueueIfRenewal(change) }
         if isDeferred {
             deferred.append(change, of: tenant)
         } else {
@@ -98,13 +104,26 @@ struct RequestPipeline: Sendable {
         return true
     }
 
+    private mutating func enqueueIfRenewal(_ change: QueuedChange) -> Bool {
+        guard case .renewSession = change.change else { return false }
+        let tenant = change.request.tenant
+        let hasRoom = Tenant.hasRoom(
+            holding: renewals.count(of: tenant), total: renewals.count, limit: Self.queueLimit)
+        if hasRoom { renewals.append(change, of: tenant) }
+        return hasRoom
+    }
+
     mutating func releaseDeferredChanges() {
         while let change = deferred.popFirst() { changes.append(change, of: change.request.tenant) }
     }
 
     mutating func prioritize(_ first: [QueuedChange]) { urgent.prepend(contentsOf: first) }
     mutating func takeChange() -> QueuedChange? {
-        canProposeChange ? urgent.popFirst() ?? changes.popFirst() : nil
+        guard canProposeChange else { return nil }
+        if !urgent.isEmpty { return urgent.popFirst() }
+        isRenewalNext.toggle()
+        if isRenewalNext, !renewals.isEmpty { return renewals.popFirst() }
+        return changes.isEmpty ? renewals.popFirst() : changes.popFirst()
     }
 
     mutating func add(
