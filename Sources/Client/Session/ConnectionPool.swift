@@ -67,7 +67,7 @@ package final class ConnectionPool: Sendable {
         init(id: UInt64, key: Key) { (self.id, self.key) = (id, key) }
     }
     /// Work that follows a change of the state.
-    private indirect enum Step {
+    private enum Step {
         case connect(Channel)
         case send(Request, Channel, any ServerConnection)
         case probe(Channel, any ServerConnection)
