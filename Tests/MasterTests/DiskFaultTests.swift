@@ -72,6 +72,20 @@ func commonStall() throws {
     }
 }
 
+@Test("After a long stall of the log, only a silent client loses its session", arguments: [1, 3])
+func longStall(masters: Int) throws {
+    let group = MasterGroup(masters: masters)
+    let (live, silent) = (try #require(group.openSession(1)), try #require(group.openSession(2)))
+    for master in 0..<masters { group.hang(master, true) }
+    group.run(milliseconds: 35_000)
+    for master in 0..<masters { group.hang(master, false) }
+    group.run(milliseconds: 7_000)
+    #expect(group.change(live, 1, .renewSession)?.isSuccess == true)
+    group.run(milliseconds: 8_000)
+    #expect(group.create(live, 2, "kept") != nil)
+    #expect(group.change(silent, 1, .renewSession) == .sessionDead)
+}
+
 @Test("A leader that is short of memory refuses new files, and deleting files makes room")
 func fullMemory() throws {
     let group = MasterGroup(masters: 1, servers: 3)

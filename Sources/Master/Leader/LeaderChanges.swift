@@ -56,7 +56,11 @@ extension Leader {
         while !batch.isFull {
             // The leader's own commands go first: they are few, and clients depend on them.
             if let (action, purpose) = context.proposals.next() {
-                requests.add(action, from: .leader(purpose), to: &batch)
+                if case .tick = action, !sessions.admitTick(context) {
+                    finish(purpose, nil, &context)
+                } else {
+                    requests.add(action, from: .leader(purpose), to: &batch)
+                }
             } else if let queued = requests.takeChange() {
                 propose(queued, in: &batch, &context)
             } else {

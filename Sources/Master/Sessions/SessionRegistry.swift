@@ -18,6 +18,8 @@ struct SessionRegistry: Sendable {
     /// The bytes on each disk that clients cannot reserve for buffered writes (K18).
     private let headroom: UInt64
     private var lastTick: Instant
+    /// When the log last had room for a tick, and the end of the grace period after a stall.
+    private var flow: (last: Instant, graceEnd: Instant)
     /// The fence version at the last call of `takeExpired`.
     private var seenFences: UInt64
     private var nextFullCheck: Instant
@@ -25,6 +27,7 @@ struct SessionRegistry: Sendable {
     init(headroom: UInt64, _ context: MasterContext) {
         (self.headroom, seenFences) = (headroom, context.metadata.sessions.fenceVersion)
         (lastTick, nextFullCheck) = (context.now, context.now)
+        flow = (context.now, context.now)
     }
 
     /// Nil until the session has been opened or renewed under this leader.
@@ -91,6 +94,17 @@ struct SessionRegistry: Sendable {
         {
             context.submit(.tick, for: .tick)
         }
+    }
+
+    /// Whether a tick may enter the log now. Clients cannot renew while the log or this process
+    /// stalls. After a stall, they therefore get time to renew before a session expires (M14).
+    mutating func admitTick(_ context: MasterContext) -> Bool {
+        if context.now - exchange(&flow.last, with: context.now) >= Limits.sessionRenewal {
+            flow.graceEnd = context.now + Limits.sessionRenewal * 2
+        }
+        guard context.now < flow.graceEnd else { return true }
+        // Earlier commands can move the log's time slightly ahead of the leader's clock.
+        return context.metadata.sessions.expired(at: context.logTime + Limits.writerAhead).isEmpty
     }
 
     /// Returns the sessions that have expired since the last call. Occasionally checks all

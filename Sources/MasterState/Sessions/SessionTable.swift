@@ -118,7 +118,7 @@ package struct SessionTable: Sendable {
     mutating func renewAll(at time: Timestamp) {
         for id in records.map(\.id) { renew(id, at: time) }
     }
-    func expired(at time: Timestamp) -> [SessionID] {
+    package func expired(at time: Timestamp) -> [SessionID] {
         Array(records.lazy.filter { $0.deadline <= time }.map(\.id))
     }
     mutating func remove(_ id: SessionID) {
