@@ -37,6 +37,22 @@ private func number(_ value: UInt64) -> RecordNumber { RecordNumber(rawValue: va
         #expect(budget.expire(at: at(10)) == Array(0..<8) && budget.used == 0)
     }
 
+    @Test("The standard windows of many streams share one bound, and grow again when it has room")
+    func standardWindows() {
+        var streams = Array(repeating: ReadAhead(), count: 100)
+        var total: UInt64 { streams.reduce(0) { $0 + $1.standardBytes } }
+        for round in 0..<20 {
+            if round == 10 { streams.removeFirst(96) }
+            for index in streams.indices {
+                let others = total - streams[index].standardBytes
+                _ = streams[index].note(
+                    offset: UInt64(round * step), count: step, size: size, others: others)
+                #expect(total <= ReadAhead.standardTotal)
+            }
+        }
+        #expect(streams.allSatisfy { $0.standardBytes > ReadAhead.standard / 2 })
+    }
+
     @Test("Only a stream that stalls extends its window, and only while it stalls")
     func demand() {
         var stream = ReadAhead()

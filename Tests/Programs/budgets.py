@@ -10,10 +10,11 @@ import os
 import random
 import struct
 import subprocess
+from concurrent.futures import ThreadPoolExecutor
 from itertools import pairwise
 from pathlib import Path
 
-from support import CELL, FIRST, FOLDER, SECOND, martlet, pid, put
+from support import CELL, FIRST, FOLDER, SECOND, get, martlet, outlast, pid, put, stopped
 
 PAGE, SAMPLES = 4096, 400
 COUNTERS = FOLDER / "counters"
@@ -22,7 +23,7 @@ ROLES = {"mounts": "mount*", "masters": "master-*", "chunk servers": "chunkserve
 BUDGETS = {
     "create at the leader": {"mounts": (80, 160, 70), "masters": (235, 105, 90)},
     "lookup at the leader": {"mounts": (19, 41, 25), "masters": (10, 7, 11)},
-    "delegated create": {"mounts": (43, 95, 38)},
+    "delegated create": {"mounts": (42, 95, 31)},
     "small read": {"mounts": (42, 64, 30), "chunk servers": (28, 30, 25)},
     "synced write": {"mounts": (75, 116, 34), "chunk servers": (200, 100, 80)},
 }
@@ -108,3 +109,20 @@ def check():
             if not all(most / 3 <= n <= most for n, most in zip(counts, budget, strict=True)):
                 faults.append(line)
     assert not faults, "\n".join(faults)
+
+
+def many_writers():
+    """Each file may exceed a full write buffer by 1 MiB, but not all files together."""
+    martlet("up", CELL, "--segment-size", "8MiB")
+    os.makedirs(FIRST, exist_ok=True)
+    martlet("mount", CELL, FIRST, "-o", "buffer=4MiB")
+    data, paths = random.Random(1).randbytes(1 << 20), [f"{FIRST}/{n}" for n in range(32)]
+    files = [os.open(path, os.O_WRONLY | os.O_CREAT) for path in paths]
+    with ThreadPoolExecutor(len(files)) as pool, stopped("chunkserver"):
+        writes = [pool.submit(os.write, file, data) for file in files]
+        outlast("the writes that have room", 1)
+        accepted = sum(write.done() for write in writes)
+    assert accepted <= 16, f"the mount has buffered {accepted} MiB"
+    for write, file, path in zip(writes, files, paths, strict=True):
+        os.close(file)
+        assert write.result() == len(data) and get(path) == data

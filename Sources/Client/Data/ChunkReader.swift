@@ -63,6 +63,7 @@ package final class ChunkReader: Sendable {
     private let fetcher: BlockFetcher
     private let memory: ReadAheadMemory
     private let cache: Monitor<BlockCache>
+    package let windows = StandardWindows()
 
     init(
         files: FileMetadata, replicas: ReplicaReader, fetcher: BlockFetcher,
@@ -136,9 +137,8 @@ package final class ChunkReader: Sendable {
         let count = Int(min(UInt64(buffer.count), size - offset))
         let start = BootClock.now()
         let share = memory.share(of: file, at: start)
-        let (ahead, pattern) = file.withReadAhead {
-            ($0.note(offset: offset, count: count, size: size, share: share ?? 0), $0)
-        }
+        let (ahead, pattern) = windows.note(
+            offset..<offset + UInt64(count), of: file, size: size, share: share ?? 0)
         let spans = FileBlock.spans(at: offset, count: count)
         // A lock drops the kernel's pages of a file with one block.
         let cachedSize = isKept ? UInt64(Limits.block) : Self.smallFile

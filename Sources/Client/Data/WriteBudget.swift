@@ -7,8 +7,10 @@ import Synchronization
 
 /// Bounds the bytes that are written but not settled (S10).
 package final class WriteBudget: Sendable {
-    /// A file with fewer buffered bytes may always write, even if the budget is exhausted.
+    /// A file with fewer buffered bytes may write even if the budget is exhausted. Once all files
+    /// together exceed the budget by `overdraft`, that minimum is only one block.
     private static let fileMinimum = 1 << 20
+    private static let overdraft = 8 * fileMinimum
 
     fileprivate struct State {
         var used = 0
@@ -66,6 +68,7 @@ package final class WriteBudget: Sendable {
     }
     private func allows(_ state: State, _ inode: InodeID) -> Bool {
         let held = state.files[client]?[inode] ?? 0
-        return held < Self.fileMinimum || (state.used < bound && held < bound / 4 * 3)
+        let minimum = state.used < bound + Self.overdraft ? Self.fileMinimum : Limits.block
+        return held < minimum || (state.used < bound && held < bound / 4 * 3)
     }
 }

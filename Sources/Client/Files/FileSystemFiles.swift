@@ -214,6 +214,7 @@ extension FileSystem {
     package func release(_ file: OpenFile) {
         if let log = data.recovery { file.removeRecord(from: log) }
         locks.released(file.id)
+        data.reader.windows.close(file)
         let isAbandoned = abandonIfNameless(file)
         if file.options.write { releaseWriter(file) }
         table.close(file.node)

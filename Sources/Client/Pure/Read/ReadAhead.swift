@@ -18,6 +18,8 @@ package struct ReadAhead: Hashable, Sendable {
     package static let smallest: UInt64 = 128 << 10
     /// The largest window that needs no share of the budget.
     package static let standard: UInt64 = 2 << 20
+    /// The limit on the standard windows of all handles of a client.
+    package static let standardTotal: UInt64 = 24 << 20
     /// The largest extended window.
     package static let largest: UInt64 = 16 << 20
     /// A read that takes this long has waited for a disk or the network.
@@ -44,14 +46,16 @@ package struct ReadAhead: Hashable, Sendable {
     package var isStreaming: Bool { window >= Self.standard }
     /// The bytes that are fetched ahead beyond the standard window.
     package var outstanding: UInt64 { max(fetched - expected, Self.standard) - Self.standard }
+    /// The bytes that are fetched ahead within the standard window.
+    package var standardBytes: UInt64 { min(fetched - expected, Self.standard) }
 
     /// Fetches nothing ahead from now on.
     package mutating func stop() { (isStopped, window, demand) = (true, 0, 0) }
 
     /// Records a read. Returns the range to fetch ahead, below `size`. `share` is the part of
-    /// `demand` that the budget has granted.
+    /// `demand` that the budget has granted. `others` is the `standardBytes` of all other handles.
     package mutating func note(
-        offset: UInt64, count: Int, size: UInt64, share: UInt64 = 0
+        offset: UInt64, count: Int, size: UInt64, share: UInt64 = 0, others: UInt64 = 0
     ) -> Range<UInt64>? {
         guard !isStopped else { return nil }
         let end = offset + UInt64(count)
@@ -65,7 +69,8 @@ package struct ReadAhead: Hashable, Sendable {
         sinceStall += UInt64(count)
         expected = max(expected, end)
         fetched = max(fetched, expected)
-        let reach = window + min(share, demand)
+        let room = Self.standardTotal - min(others, Self.standardTotal)
+        let reach = min(window, room) + min(share, demand)
         // More is requested when half a window is left, so that adjacent requests arrive together.
         guard fetched - expected <= reach / 2 else { return nil }
         let target = min(expected + reach, size)
