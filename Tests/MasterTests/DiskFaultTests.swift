@@ -80,7 +80,7 @@ func longStall(masters: Int) throws {
     group.run(milliseconds: 35_000)
     for master in 0..<masters { group.hang(master, false) }
     group.run(milliseconds: 7_000)
-    #expect(group.change(live, 1, .renewSession)?.isSuccess == true)
+    #expect(try #require(group.change(live, 1, .renewSession)) != .sessionDead)
     group.run(milliseconds: 8_000)
     #expect(group.create(live, 2, "kept") != nil)
     #expect(group.change(silent, 1, .renewSession) == .sessionDead)

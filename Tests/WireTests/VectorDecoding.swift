@@ -45,7 +45,9 @@ struct VectorCoding {
     /// It detects two fields that are swapped in both the encoder and the decoder.
     static func valueDigest(_ value: Any) -> String {
         func leaves(_ value: Any) -> [String] {
-            if let peer = value as? PeerAddress { return [peer.network, peer.socket, peer.machine] }
+            if let peer = value as? PeerAddress {
+                return [peer.network, peer.socket, peer.machine]
+            }
             var value = value
             // The vectors have random values in the bit that became `isLost`. No release set it.
             if var set = value as? SetConfiguration, set.isLost {
