@@ -27,6 +27,8 @@ def two_cells():
     assert sorted(os.listdir(FIRST)) == ["scratch", "sibling"]
     assert get(f"{inner}/moved") == b"content"
 
+    assert "scratch first" in martlet("umount", FIRST, status=1)
+
     os.chdir(inner)
     with stopped("master"):
         put("during", b"outage", os.O_CREAT | os.O_SYNC)

@@ -75,10 +75,7 @@ struct Unmount: ParsableCommand {
                     throw MartletError(error)
                 }
             }
-            throw MartletError(
-                .failed,
-                "\(point.path) is in use: `fuser -vm \(point.path)` lists the processes, "
-                    + "and --lazy unmounts it anyway")
+            throw MartletError(.failed, Self.use(of: point))
         }
         guard result == 0 else { throw MartletError(errno: result, "unmounting \(point.path)") }
         guard !lazy, let process else { return nil }
@@ -93,6 +90,14 @@ struct Unmount: ParsableCommand {
         }
         while !process.hasEnded(within: 50) { try wait.check() }
         return process.lastMessage
+    }
+
+    private static func use(of point: MountPoint) -> String {
+        let inner = MountEntry.all().last { $0.path.hasPrefix(point.path + "/") }
+        let remedy =
+            inner.map { "unmount \($0.path.printable) first" }
+            ?? "`fuser -vm \(point.path)` lists the processes, and --lazy unmounts it anyway"
+        return "\(point.path) is in use: \(remedy)"
     }
 
     private static func absence(at point: MountPoint) -> String {
