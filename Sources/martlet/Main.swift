@@ -18,6 +18,7 @@ struct Main {
     static func main() {
         Memory.keepFreed()
         StandardOutput.keepStandardDescriptors()
+        logAsCommand()
         Warnings.redirect { write(error: "martlet: warning: \($0)") }
         let name = Arguments.given.first.map { $0.pathBytes.lastPart.text } ?? "martlet"
         if let helper = SystemMount(name: name) {

@@ -222,11 +222,10 @@ package struct AdminClient: Sendable {
         try metadata.ask(.order(order), deadline(cancellation)).refusal()
     }
 
-    /// A metadata checkpoint that contains every change completed before the call.
+    /// A metadata checkpoint that contains every change completed before the status was taken.
     package func checkpoint(
-        _ cancellation: Cancellation? = nil
+        covering now: CellStatus, _ cancellation: Cancellation? = nil
     ) throws(FileError) -> CheckpointMark {
-        let now = try status(cancellation)
         // A busy leader encodes slowly, and may have to finish an earlier checkpoint first.
         let encoding = Interval.microseconds(20) * Int64(clamping: now.files)
         return try metadata.ask(

@@ -350,8 +350,8 @@ extension MasterSession {
         let start = BootClock.now()
         func logWait(_ master: MasterTarget, _ reason: String) {
             waits.note(
-                RequestNames.all[RequestNames.number(of: frame)], since: start,
-                for: "master \(master.address.logText)", reason)
+                request.isDump ? "the dump" : RequestNames.all[RequestNames.number(of: frame)],
+                since: start, for: "master \(master.address.logText)", reason)
         }
         while true {
             try deadline.check()
@@ -590,9 +590,13 @@ extension Refused.Reason {
 }
 
 extension MetadataRequest {
+    fileprivate var isDump: Bool {
+        if case .query(.admin(.checkpoint)) = body { true } else { false }
+    }
+
     /// Why the leader may keep answering this request with `retry`.
     fileprivate var retryReason: String {
-        if case .query(.admin(.checkpoint)) = body { return "it is writing a metadata checkpoint" }
+        if isDump { return "it is writing a metadata checkpoint" }
         return "another client holds the file or directory (see `martlet client list`), "
             + "or no replica set accepts data (see `martlet health`)"
     }

@@ -23,14 +23,13 @@ package struct MetadataBackup {
     package func write(_ admin: Admin) throws(MartletError) -> Slot {
         // Two newer checkpoints may replace the one that is being read.
         for _ in 0..<4 {
-            var mark: CheckpointMark?
+            let mark = try Self.checkpoint(of: admin)
             do throws(FileError) {
-                let newest = try admin.fileSystem.admin.checkpoint()
-                if try Self.copy(newest, of: admin, to: output) { mark = newest }
+                guard try Self.copy(mark, of: admin, to: output) else { continue }
             } catch {
                 guard error == .stale else { throw MartletError(file: error, "meta dump") }
+                continue
             }
-            guard let mark else { continue }
             try output.finish()
             return mark.slot
         }
@@ -38,6 +37,19 @@ package struct MetadataBackup {
             .failed,
             "the masters replaced each metadata checkpoint before it could be read: nothing was "
                 + "written; retry when the load is lower")
+    }
+
+    private static func checkpoint(of admin: Admin) throws(MartletError) -> CheckpointMark {
+        let status = try admin.status("meta dump")
+        do throws(FileError) {
+            return try admin.fileSystem.admin.checkpoint(covering: status)
+        } catch {
+            guard error == .timedOut else { throw MartletError(file: error, "meta dump") }
+            throw MartletError(
+                .timedOut,
+                "meta dump: the leader has not finished its checkpoint in time. If `martlet top` "
+                    + "shows it as busy, raise --deadline; otherwise see `martlet health`")
+        }
     }
 
     /// Returns false if a part does not match its checksum.

@@ -75,10 +75,16 @@ private func logTime() -> String {
     Timestamp(nanoseconds: WallClock.now().nanoseconds / 1_000_000 * 1_000_000).rfc3339
 }
 
-/// Formats lines.
+/// Formats the lines of the log. Without a log, it prints them as messages of a command.
 private struct LineHandler: LogHandler {
+    /// A process can set its handler only once.
+    static let install: Void = {
+        let name = getenv("MARTLET_LOG_LEVEL").map { String(cString: $0) } ?? "info"
+        let level = Logger.Level(rawValue: name) ?? .info
+        LoggingSystem.bootstrap { LineHandler(label: $0, logLevel: level) }
+    }()
+
     let label: String
-    let writer: LineWriter<String>
     var metadata: Logger.Metadata = [:]
     var logLevel: Logger.Level
 
@@ -88,10 +94,15 @@ private struct LineHandler: LogHandler {
     }
 
     func log(event: LogEvent) {
-        var line = "\(logTime()) \(event.level) \(label): \(event.message)"
+        var line = "\(event.message)"
         let all = metadata.merging(event.metadata ?? [:]) { _, new in new }
         for (key, value) in all.sorted(by: { $0.key < $1.key }) { line += " \(key)=\(value)" }
-        writer.add(line + "\n")
+        if let writer = ProcessLog.writer {
+            writer.add("\(logTime()) \(event.level) \(label): \(line)\n")
+        } else {
+            let message = "martlet: \(event.level): \(line.printable)\n"
+            _ = write(2, message, message.utf8.count)
+        }
     }
 }
 
@@ -101,15 +112,16 @@ package func reopenLog() {
     ProcessLog.writer?.add("")
 }
 
+/// Prints the lines of all loggers as messages of a command, until `startLogging` is called.
+package func logAsCommand() { LineHandler.install }
+
 /// Sends all loggers of the process to a file, or to standard error.
 package func startLogging(to path: String?) {
-    let name = getenv("MARTLET_LOG_LEVEL").map { String(cString: $0) } ?? "info"
-    let level = Logger.Level(rawValue: name) ?? .info
     let file = Monitor(LogFile(path: path))
     let writer = LineWriter<String>("log", backlog: 8_192) { lines, dropped in
         file.withLock { $0.write(lines, dropped: dropped) }
     }
     ProcessLog.writer = writer
     atexit { ProcessLog.writer?.drain() }
-    LoggingSystem.bootstrap { LineHandler(label: $0, writer: writer, logLevel: level) }
+    LineHandler.install
 }
