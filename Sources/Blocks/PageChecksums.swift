@@ -6,7 +6,7 @@
 import Base
 
 extension Checksum {
-    /// That function for the length of a page, applied to each of the 32 bits.
+    /// The image of each bit of a CRC under the linear function for one page.
     private static let pageShift: [UInt32] = [UInt8](repeating: 0, count: Limits.page)
         .withUnsafeBytes { zeros in
             (0..<32).map { (bit: UInt32) in

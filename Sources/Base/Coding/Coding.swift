@@ -197,8 +197,7 @@ package struct ByteWriter: Sendable {
             for (index, byte) in raw.enumerated() { storage[offset + index] = byte }
         }
     }
-    /// Writes bytes as they are, without a length: what many small values were put together in
-    /// first, as each write by itself takes a look at the array.
+    /// Writes bytes without a length. One call for several small values saves their bounds checks.
     @inline(never) package mutating func appendRaw(_ raw: UnsafeRawBufferPointer) {
         guard let source = raw.baseAddress, !raw.isEmpty else { return }
         guard raw.count <= storage.count - count else { return grow(by: raw) }
