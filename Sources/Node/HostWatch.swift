@@ -42,9 +42,8 @@ struct HostWatch {
         // Whole seconds cannot overflow, whatever the peer sends.
         let ahead = report.wall.nanoseconds / 1_000_000_000 - wall.nanoseconds / 1_000_000_000
         let skew = abs(ahead) > Limits.clockTolerance.wholeSeconds ? ahead : 0
-        guard skew != 0 || report.lacksInodes || !report.unusedDisks.isEmpty else {
-            return forget(peer)
-        }
+        guard skew != 0 || report.lacksInodes || report.logHangs || !report.unusedDisks.isEmpty
+        else { return forget(peer) }
         faults[peer] = HostFault(role: peer.role, node: peer.node, report: report, skew: skew)
     }
 

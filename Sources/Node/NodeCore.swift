@@ -78,17 +78,20 @@ package struct HostedCore {
     let step: CoreStep
     let validKeys: () -> ValidKeys
     let hasVolumes: () -> Bool
+    let logHangs: () -> Bool
     let readiness: (() -> Readiness)?
 
     /// All closures refer to the same core. Once `hasVolumes` has returned true, the loop refuses
     /// older releases and does not call it again. Without `readiness`, the pages answer /ready.
     package init(
         step: @escaping CoreStep, validKeys: @escaping () -> ValidKeys,
-        hasVolumes: @escaping () -> Bool = { false }, readiness: (() -> Readiness)? = nil
+        hasVolumes: @escaping () -> Bool = { false }, logHangs: @escaping () -> Bool = { false },
+        readiness: (() -> Readiness)? = nil
     ) {
         self.step = step
         self.validKeys = validKeys
         self.hasVolumes = hasVolumes
+        self.logHangs = logHangs
         self.readiness = readiness
     }
 }

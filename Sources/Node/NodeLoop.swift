@@ -424,7 +424,8 @@ extension NodeLoop {
     private func reportHost(on link: Link? = nil) {
         let wall = currentTime.wall
         let report = HostReport(
-            wall: wall, lacksInodes: disk.space.lacksInodes, unusedDisks: unusedDisks())
+            wall: wall, lacksInodes: disk.space.lacksInodes, unusedDisks: unusedDisks(),
+            logHangs: core?.logHangs() ?? false)
         hosts.receive(report, from: identity, wall: wall)
         let links =
             link.map { [$0] } ?? routes.values.compactMap { $0.links.first(where: \.isOpen) }

@@ -127,6 +127,7 @@ import Testing
             }
             #expect(line.contains("\"name\": \"master 1\"") && line.contains("\"p99_ms\": "))
             let text = try cell.martlet("top", "--count", "1", "--interval", "0.3").output
+            #expect(text.contains("; the leader is ") && text.contains(" % busy"))
             #expect(text.contains("3 of 3 masters, 3 of 3 chunk servers"))
             for name in ["master-1", "chunkserver-1"] {
                 let address = try #require(cell.address(of: name))

@@ -55,6 +55,15 @@ import Wire
         #expect(busy.text.contains("LEADER_BUSY: master 1, the leader, was busy for at least 71 %"))
     }
 
+    @Test("A master's hanging disk is named")
+    func hangingDisk() throws {
+        let host = HostReport(wall: .zero, lacksInodes: false, unusedDisks: [], logHangs: true)
+        let hosts = HostFacts(faults: [HostFault(role: .master, node: 2, report: host, skew: 0)])
+        let text = try report(hosts).text
+        #expect(text.hasPrefix("MARTLET WARNING: MASTER_DISK_HANGS\n"))
+        #expect(text.contains("master 2 cannot write its log") && text.contains("iostat"))
+    }
+
     @Test("The wrong clock is the one that differs from most others")
     func clocks() throws {
         let one = try report(HostFacts(faults: [fault(2, skew: -7_200)])).text

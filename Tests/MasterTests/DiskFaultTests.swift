@@ -64,6 +64,7 @@ func commonStall() throws {
         group.deliver(request.frame(request: id), from: .client(.init(rawValue: id)), to: leader)
         group.run(milliseconds: 800 + 25 * round)
         #expect(group.cores[leader]?.paxos?.isSick == true && group.replies[id] == nil)
+        #expect(group.cores[leader]?.logHangs == false)
         for master in 0..<3 where master != leader { group.hang(master, false) }
         group.run(milliseconds: 60)
         group.hang(leader, false)
@@ -78,6 +79,7 @@ func longStall(masters: Int) throws {
     let (live, silent) = (try #require(group.openSession(1)), try #require(group.openSession(2)))
     for master in 0..<masters { group.hang(master, true) }
     group.run(milliseconds: 35_000)
+    #expect((0..<masters).allSatisfy { group.cores[$0]?.logHangs == true })
     for master in 0..<masters { group.hang(master, false) }
     group.run(milliseconds: 7_000)
     #expect(try #require(group.change(live, 1, .renewSession)) != .sessionDead)

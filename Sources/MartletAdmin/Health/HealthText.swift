@@ -226,6 +226,9 @@ struct HealthText {
                 + Self.lossAdvice
         case .diskUnused: return "correct that, or omit the --disk; then restart the server"
         case .noInodes: return "remove other programs' files from that file system (df -i)"
+        case .masterDiskHangs:
+            return "check that disk and its load (dmesg, iostat), and that its file system is not "
+                + "frozen; all changes wait while the disks of most masters hang"
         case .leaderBusy:
             return "find the busiest clients with martlet top; give the masters a faster core of "
                 + "their own, or move some directories to a second cell"

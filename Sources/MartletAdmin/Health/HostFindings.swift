@@ -7,6 +7,7 @@ import Wire
 
 extension CellOverview {
     private var releases: [OlderRelease] { hosts?.releases ?? [] }
+    var hangingMasters: [HostFault] { (hosts?.faults ?? []).filter(\.report.logHangs) }
 
     func hostFaults(_ code: HealthFinding.Code) -> [HealthFault] {
         switch code {
@@ -27,6 +28,8 @@ extension CellOverview {
             (hosts?.faults ?? []).filter(\.report.lacksInodes).map {
                 fault(of: $0, "cannot create files, because its file system has no free inode")
             }
+        case .masterDiskHangs:
+            hangingMasters.map { fault(of: $0, "cannot write its log, because its disk hangs") }
         case .clockSkew: clockFaults
         case .leaderBusy: loadFaults
         case .mastersRolledBack where hosts?.hasLostEntries == true:

@@ -71,6 +71,7 @@ package struct TopSample: JSONConvertible {
         var times = Distribution()
         var syncs = Distribution()
         var processTime = 0.0
+        var busyPercent = 0.0
     }
     private(set) var servers: [Row] = []
     private(set) var requests: [Row] = []
@@ -107,6 +108,7 @@ package struct TopSample: JSONConvertible {
             row.received = change.rate(.received)
             row.sent = change.rate(.sent)
             row.processTime = change.rate(.processTime) / 1e7
+            row.busyPercent = min(100, change.rate(.busyTime) / 1e7)
             for (_, times) in change.times(.diskSyncs) { row.syncs.add(times) }
         }
         for (index, master) in new.status.masters.enumerated() {
@@ -157,6 +159,8 @@ package struct TopSample: JSONConvertible {
         for (id, rate) in rates(.diskKeyBytes) { load[id, default: TenantLoad()].bytes += rate }
     }
 
+    var leader: Row? { reading.status.masters.firstIndex(where: \.isLeader).map { servers[$0] } }
+
     /// A rate or a time as JSON shows it.
     static func number(_ value: Double?) -> Double? { value.map { ($0 * 100).rounded() / 100 } }
 
@@ -172,7 +176,7 @@ package struct TopSample: JSONConvertible {
                 "state": row.state, "used_percent": row.usedPercent,
                 "received_per_second": number(row.received), "sent_per_second": number(row.sent),
                 "p99_ms": number(row.times.latency()), "sync_p99_ms": number(row.syncs.latency()),
-                "cpu_percent": number(row.processTime),
+                "cpu_percent": number(row.processTime), "busy_percent": number(row.busyPercent),
             ])
         }
         let operations = list(requests) { row in

@@ -15,6 +15,8 @@ extension MasterCore {
     package var paxos: PaxosNode? { local.log.paxos }
     /// Whether this master's log is damaged, which keeps the master from voting.
     package var isDamaged: Bool { paxos?.hasRot ?? false }
+    /// Whether the log has waited for a flush so long that `martlet health` reports it.
+    package var logHangs: Bool { local.log.flushWait(now: context.now) >= .seconds(5) }
     /// The last applied slot, and the log format as of that slot.
     package var applied: Slot { paxos?.delivered ?? .none }
     package var format: UInt16 { context.metadata.format }

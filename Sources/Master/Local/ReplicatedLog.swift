@@ -98,12 +98,14 @@ struct ReplicatedLog: Sendable {
         context.send(.master(master), frame)
     }
 
+    func flushWait(now: Instant) -> Interval { now - (flush.since ?? now) }
+
     /// Detects a hanging disk. The master then prefers that another one leads (S11).
     mutating func watchFlushes(_ context: inout MasterContext) {
         if !segments.isWriting || segments.durable != flush.durable || flush.since == nil {
             flush = (segments.durable, segments.isWriting ? context.now : nil)
         }
-        let isLate = context.now - (flush.since ?? context.now) >= Limits.sickFlush
+        let isLate = flushWait(now: context.now) >= Limits.sickFlush
         guard isLate != paxos?.isSick else { return }
         paxos?.isSick = isLate
         context.report(

@@ -157,6 +157,7 @@ package struct HealthFinding: Hashable, Sendable {
         case mastersFull = "MASTERS_FULL"
         case masterDown = "MASTER_DOWN"
         case masterDamaged = "MASTER_DAMAGED"
+        case masterDiskHangs = "MASTER_DISK_HANGS"
         case masterDiskNearlyFull = "MASTER_DISK_NEARLY_FULL"
         case mastersNearlyFull = "MASTERS_NEARLY_FULL"
         case serverDown = "SERVER_DOWN"

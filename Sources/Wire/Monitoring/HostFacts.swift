@@ -43,17 +43,21 @@ package struct HostReport: Message, Listed {
     package var lacksInodes: Bool
     /// Why the process does not use some of the disks on its command line.
     package var unusedDisks: [String]
+    /// The sender is a master whose log has waited several seconds for a flush.
+    package var logHangs: Bool
 
-    package init(wall: Timestamp, lacksInodes: Bool, unusedDisks: [String]) {
-        (self.wall, self.lacksInodes) = (wall, lacksInodes)
+    package init(wall: Timestamp, lacksInodes: Bool, unusedDisks: [String], logHangs: Bool = false)
+    {
+        (self.wall, self.lacksInodes, self.logHangs) = (wall, lacksInodes, logHangs)
         self.unusedDisks = unusedDisks.prefix(Self.diskLimit).map(shortened)
     }
     package static let fields = Fields(
-        "host report", Self.init(wall:lacksInodes:unusedDisks:),
+        "host report", Self.init(wall:lacksInodes:unusedDisks:logHangs:),
         Field("wall clock", \.wall, .other("time")), Field("no free inode", \.lacksInodes, .flag),
         Field(
             "why disks are not used", \.unusedDisks,
-            .list(.text(atMost: textLimit), atMost: diskLimit)))
+            .list(.text(atMost: textLimit), atMost: diskLimit)),
+        Field("the log hangs", \.logHangs, .flag))
 }
 
 /// The last report of a master or a disk whose host has a fault.
