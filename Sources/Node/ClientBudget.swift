@@ -33,10 +33,10 @@ struct ClientBudget {
             bytes += growth
             return (growth, load)
         }
-        mutating func remove(_ number: RequestNumber) -> Request? {
+        mutating func remove(_ number: RequestNumber) -> (Request, key: UInt64)? {
             guard let request = requests.removeValue(forKey: number) else { return nil }
             bytes -= request.size
-            return request
+            return (request, key)
         }
     }
     /// The length of a generation.
@@ -65,9 +65,9 @@ struct ClientBudget {
     /// Removes and returns the request that a reply answers. Further replies to it return nil.
     mutating func answer(_ request: UInt64, of connection: ConnectionID) -> Request? {
         guard let index = accounts.index(forKey: connection),
-            let answered = accounts.values[index].remove(RequestNumber(rawValue: request))
+            let (answered, key) = accounts.values[index].remove(RequestNumber(rawValue: request))
         else { return nil }
-        charge(-answered.size, to: accounts[index].value.key)
+        charge(-answered.size, to: key)
         return answered
     }
     /// Removes the requests of a closed connection.

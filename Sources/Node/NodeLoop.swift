@@ -284,10 +284,7 @@ extension NodeLoop {
         if !hasVolumes, core.hasVolumes() { closeOlderLinks() }
         for effect in effects where !isStopped { carryOut(effect, time.now) }
         reader?.submit()
-        for link in unflushed {
-            link.awaitsFlush = false
-            link.flush()
-        }
+        for link in unflushed { link.flush() }
         unflushed.removeAll(keepingCapacity: true)
         budget.age(at: time.now)
         if budget.holdsClients || budget.isOver { holdBack() }
@@ -493,7 +490,7 @@ extension NodeLoop {
     }
 
     private func flushLater(_ link: Link) {
-        if !exchange(&link.awaitsFlush, with: true) { unflushed.append(link) }
+        if link.expectFlush() { unflushed.append(link) }
     }
 
     private func route(_ peer: Peer) -> PeerRoute {

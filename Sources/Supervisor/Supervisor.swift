@@ -180,12 +180,12 @@ package struct Supervisor: Sendable {
         _ context: inout MasterContext
     ) -> SetID? {
         let goal = context.goal.overridden(by: fixed)
-        guard let view = cluster.views[fixed],
-            let choice = PlacementPolicy.chooseSet(
-                for: goal, in: view, avoiding: avoiding, random: &context.random)
+        guard
+            let choice = cluster.views.chooseSet(
+                fixed: fixed, for: goal, avoiding: avoiding, random: &context.random)
         else { return nil }
         if !avoiding.isEmpty { movePrimary(of: choice.set, awayFrom: avoiding, &context) }
-        guard let neighbour, avoiding.isEmpty, view.links.isIntact,
+        guard let neighbour, avoiding.isEmpty, let view = cluster.views[fixed], view.links.isIntact,
             let primary = cluster.servers.locate(neighbour, context)?.configuration.primary
         else { return choice.set }
         return PlacementPolicy.alternative(to: choice, ledBy: primary, for: goal, in: view)

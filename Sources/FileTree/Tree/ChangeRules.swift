@@ -82,7 +82,7 @@ extension Creation {
 /// Names are 1 to `Limits.nameLength` bytes without `/` and NUL, and not "." or "..".
 func nameFault(_ name: [UInt8]) -> FileError? {
     if name.count > Limits.nameLength { return .nameTooLong }
-    if name.isEmpty || name == [0x2E] || name == [0x2E, 0x2E] { return .invalid }
+    if name.count <= 2, name.allSatisfy({ $0 == 0x2E }) { return .invalid }
     return name.contains { $0 == 0x2F || $0 == 0 } ? .invalid : nil
 }
 

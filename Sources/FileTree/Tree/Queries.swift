@@ -8,9 +8,11 @@ private let layoutBound: UInt32 = 4_096
 extension FileTree {
     /// Looks up a name. Throws notFound, stale, notDirectory, or the error for a malformed name.
     package func lookup(_ parent: InodeID, _ name: [UInt8]) throws(FileError) -> Attributes {
-        // An NFS server that has only a directory's file handle looks up "..".
-        if name == [0x2E, 0x2E] { return try attributes(of: try self.parent(of: parent)) }
-        if let fault = nameFault(name) { throw fault }
+        if let fault = nameFault(name) {
+            // An NFS server that has only a directory's file handle looks up "..".
+            guard name == [0x2E, 0x2E] else { throw fault }
+            return try attributes(of: try self.parent(of: parent))
+        }
         if parent.isHistorical { return try HistoricalInode(parent, in: self).lookup(name) }
         let slot = try directorySlot(parent)
         if let entry = find(name, in: slot) { return attributes(known(entry)) }

@@ -58,7 +58,10 @@ struct ReplicatedLog: Sendable {
         paxos.map { $0.isOpen && $0.undecided < limit } ?? false
     }
 
-    func isConfirmedLeader(now: Instant) -> Bool { paxos?.isConfirmedLeader(now: now) ?? false }
+    /// Inlining would copy `paxos` three more times.
+    @inline(never) func isConfirmedLeader(now: Instant) -> Bool {
+        paxos?.isConfirmedLeader(now: now) ?? false
+    }
     func needsTick(now: Instant) -> Bool { paxos?.needsTick(now: now) ?? false }
 
     /// Whether this follower has applied everything that its leader reported as chosen.

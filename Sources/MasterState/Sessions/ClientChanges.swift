@@ -68,11 +68,12 @@ extension MasterState {
         case .create(var creation) where creation.kind == .file:
             guard let set = creation.set else { break }
             let goal = tree.goal(of: creation.parent)
-            if !cluster.accepts(1, in: set, goal: goal, isReplay: context.isReplay) {
+            guard cluster.accepts(1, in: set, goal: goal, isReplay: context.isReplay) else {
                 creation.set = nil
+                return try tree.perform(.create(creation), by: session, context)
             }
-            let outcome = try tree.perform(.create(creation), by: session, context)
-            if creation.set != nil { cluster.addChunk(to: set) }
+            let outcome = try tree.perform(change, by: session, context)
+            cluster.addChunk(to: set)
             return outcome
         case .allocate(let inode, let first, let sets):
             let missing = try tree.missingChunks(of: inode, first: first, count: sets.count)

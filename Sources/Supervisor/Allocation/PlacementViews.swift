@@ -19,6 +19,16 @@ struct PlacementViews: Sendable {
 
     subscript(fixed: UInt8) -> ClusterView? { fixed == 0 ? cell : volumes[fixed] }
 
+    /// Chooses the set of a new chunk. The subscript would retain each table of the cell's view.
+    @inline(never) func chooseSet(
+        fixed: UInt8, for goal: Redundancy, avoiding: Set<ServerID>, random: inout SeededRandom
+    ) -> SetChoice? {
+        func choose(in view: ClusterView) -> SetChoice? {
+            PlacementPolicy.chooseSet(for: goal, in: view, avoiding: avoiding, random: &random)
+        }
+        return fixed == 0 ? choose(in: cell) : volumes[fixed].flatMap(choose)
+    }
+
     /// Whether a disk outside the set could be backfilled from `source`.
     func hasTarget(beside members: [DiskID], from source: DiskID) -> Bool {
         cell.disks.contains { disk in

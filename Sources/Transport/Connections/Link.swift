@@ -61,16 +61,17 @@ package final class Link: ChannelInboundHandler, @unchecked Sendable {
     package private(set) var peer: ProvenPeer?
     /// Bytes that were given to `send` and have not reached the kernel, plus up to
     /// `trackedBatch` that may have.
-    @exclusivity(unchecked) package private(set) var unsentBytes = 0
+    package var unsentBytes: Int { unsent }
     /// When something came last.
     @exclusivity(unchecked) package private(set) var lastRead = NIODeadline.now()
     /// Whether reading is paused, to hold the peer back. Not for longer than a second or so: bytes
     /// that nobody reads count as unheard at the peer (TCP_USER_TIMEOUT).
     package private(set) var isPaused = false
     /// Of the owner's own; a number that names the link there.
-    @exclusivity(unchecked) package var tag = ConnectionID(rawValue: 0)
-    /// Whether the owner has queued this link for a flush at the end of its turn.
-    @exclusivity(unchecked) package var awaitsFlush = false
+    package var tag: ConnectionID {
+        get { ownerTag }
+        set { ownerTag = newValue }
+    }
     /// Called if the link closes before it was open.
     var onFailedHandshake: (() -> Void)?
 
@@ -83,6 +84,10 @@ package final class Link: ChannelInboundHandler, @unchecked Sendable {
     private var context: ChannelHandlerContext?
     private let parser = FrameParser()
     @exclusivity(unchecked) private var queue: SendQueue
+    // Other modules would ignore the attribute, so they reach these three through accessors.
+    @exclusivity(unchecked) private var unsent = 0
+    @exclusivity(unchecked) private var ownerTag = ConnectionID(rawValue: 0)
+    @exclusivity(unchecked) private var awaitsFlush = false
     @exclusivity(unchecked) private var isWriting = false
     /// The bytes that were written since the last write with a promise.
     @exclusivity(unchecked) private var untrackedBytes = 0
@@ -189,11 +194,14 @@ package final class Link: ChannelInboundHandler, @unchecked Sendable {
     }
 
     private func gather(_ frame: Frame) {
-        unsentBytes += Frame.headerSize + frame.bodyLength
+        unsent += Frame.headerSize + frame.bodyLength
         queue.append(frame)
     }
+    /// Notes that the owner will call `flush`. Returns false if it has already said so.
+    package func expectFlush() -> Bool { !exchange(&awaitsFlush, with: true) }
     /// Sends the gathered frames.
     package func flush() {
+        awaitsFlush = false
         // A batch usually completes within its write. The loop then continues without recursion.
         guard !exchange(&isWriting, with: true) else { return }
         defer { isWriting = false }
@@ -217,7 +225,7 @@ package final class Link: ChannelInboundHandler, @unchecked Sendable {
             let promise = eventLoop.makePromise(of: Void.self)
             // A failed write also closes the channel, which tells the owner.
             promise.futureResult.whenComplete { [count] _ in
-                self.unsentBytes -= count
+                self.unsent -= count
                 self.queue.finishBatch()
                 self.flush()
             }

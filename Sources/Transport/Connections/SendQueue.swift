@@ -19,6 +19,9 @@ struct SendQueue {
     private var buffers = CircularBuffer<ByteBuffer>()
     /// The bytes after `buffers`. Its memory is reused once the channel has released it.
     private var open = ByteBuffer()
+    /// The bytes in the last sealed buffer. A busy link fills the next one about as far, and a
+    /// buffer grows by copying.
+    private var lastLength = 0
     private var isPaced: Bool
     /// The batches that have not reached the kernel.
     private var inFlight = 0
@@ -26,12 +29,14 @@ struct SendQueue {
     init(isPaced: Bool) { self.isPaced = isPaced }
 
     mutating func append(_ frame: Frame) {
-        reserve(Frame.headerSize + frame.head.count)
-        open.writeWithUnsafeMutableBytes(minimumWritableBytes: Frame.headerSize) { room in
+        let length = Frame.headerSize + frame.head.count
+        reserve(length)
+        open.writeWithUnsafeMutableBytes(minimumWritableBytes: length) { room in
             frame.writeHeader(to: room)
-            return Frame.headerSize
+            let head = UnsafeMutableRawBufferPointer(rebasing: room[Frame.headerSize..<length])
+            frame.head.withUnsafeBytes { head.copyMemory(from: $0) }
+            return length
         }
-        frame.head.withUnsafeBytes { _ = open.writeBytes($0) }
         for piece in frame.pieces {
             if piece.count >= Limits.largePayload, let shared = ByteBuffer(sharing: piece) {
                 seal()
@@ -62,11 +67,13 @@ struct SendQueue {
     mutating func stopPacing() { isPaced = false }
 
     private mutating func reserve(_ count: Int) {
-        if open.readableBytes == 0 { open.clear(minimumCapacity: max(count, 1_024)) }
+        guard open.readableBytes == 0 else { return }
+        open.clear(minimumCapacity: max(count, 1_024, min(lastLength, 4 * Self.keptCapacity)))
     }
     private mutating func seal() {
         guard open.readableBytes > 0 else { return }
         buffers.append(open)
+        lastLength = open.readableBytes
         open.moveReaderIndex(to: open.writerIndex)
         if open.capacity > Self.keptCapacity { open = ByteBuffer() }
     }

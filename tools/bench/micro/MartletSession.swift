@@ -80,11 +80,7 @@ final class MartletSession: LoadSession, LinkOwner, @unchecked Sendable {
     private func send(_ frame: Frame) {
         guard let link else { return }
         link.send(frame)
-        guard !exchange(&link.awaitsFlush, with: true) else { return }
-        link.eventLoop.execute {
-            link.awaitsFlush = false
-            link.flush()
-        }
+        if link.expectFlush() { link.eventLoop.execute { link.flush() } }
     }
 
     func admit(_ peer: ProvenPeer) -> Refused? { nil }
