@@ -287,14 +287,14 @@ package struct MasterCore: NodeCore, Sendable {
     private mutating func applyCommands(_ reader: consuming ByteReader, of entry: ChosenEntry)
         throws(DecodeError)
     {
-        var proposed = (leader?.requests.takeChosen(entry.tag) ?? []).makeIterator()
+        var origins = (leader?.requests.takeChosen(entry.tag) ?? []).makeIterator()
         var isCheckpoint = false
         for _ in 0..<(try reader.read(UInt32.self)) {
             let command = try Command(from: &reader)
             let outcome = context.apply(command, slot: entry.slot)
             if case .postponeDeadlines(let jump) = command.action { witness.account(for: jump) }
             if case .checkpoint = command.action { isCheckpoint = true }
-            leader?.didApply(command.action, outcome, proposed.next(), local, &context)
+            leader?.didApply(command.action, outcome, origins.next(), local, &context)
         }
         try reader.finish()
         guard isCheckpoint else { return }

@@ -67,7 +67,7 @@ extension Leader {
                 break
             }
         }
-        return requests.seal(batch)
+        return requests.seal(&batch)
     }
 
     private mutating func propose(
@@ -163,8 +163,8 @@ extension Leader {
 
     /// Asks the clients of a failed proposal to retry. Its entry may still be chosen (S7, M12).
     mutating func failEntry(_ tag: PaxosTag, _ context: inout MasterContext) {
-        for command in requests.takeFailed(tag) {
-            switch requests.finish(command) {
+        for origin in requests.takeFailed(tag) {
+            switch origin {
             case .leader(let purpose): finish(purpose, nil, &context)
             case .client(let address, _, _): context.reply(.retry, to: address)
             }
@@ -173,9 +173,9 @@ extension Leader {
     }
 
     /// Updates the leader's state after a command was applied, and replies to its client.
-    /// `proposed` is nil if an earlier leader proposed the command.
+    /// `origin` is nil if an earlier leader proposed the command.
     mutating func didApply(
-        _ action: Command.Action, _ outcome: Outcome, _ proposed: ProposedCommand?,
+        _ action: Command.Action, _ outcome: Outcome, _ origin: CommandOrigin?,
         _ local: LocalMaster, _ context: inout MasterContext
     ) {
         supervisor.didApply(action, outcome, &context)
@@ -185,8 +185,8 @@ extension Leader {
                 audit.didApply(change, outcome, context.metadata)
             }
         }
-        guard let proposed else { return }
-        switch requests.finish(proposed) {
+        guard let origin else { return }
+        switch origin {
         case .leader(let purpose): finish(purpose, outcome, &context)
         case .client(let address, let opensFile, let isExtended):
             let outcome = located(volumes.attributed(outcome, of: action), &context)

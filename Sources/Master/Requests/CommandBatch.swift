@@ -24,43 +24,52 @@ enum CommandOrigin: Sendable {
     }
 }
 
-struct ProposedCommand: Sendable {
-    let origin: CommandOrigin
-    /// The names that the command creates, unlinks or replaces.
-    let names: [FileKey]
-    /// The number of elementary changes in the command.
-    let work: Int
+/// What the leader remembers of an entry until it is applied or has failed.
+struct ProposedEntry: Sendable {
+    let tag: PaxosTag
+    /// One for each command, in the same order.
+    var origins: [CommandOrigin] = []
+    /// The names that the commands create, unlink or replace.
+    var names: [FileKey] = []
+    /// The number of elementary changes in the commands.
+    var work = 0
 }
 
 struct CommandBatch {
     /// With smaller entries, the leader applies one while the masters sync the next.
     private static let workLimit = 512
 
-    let tag: PaxosTag
+    private(set) var entry: ProposedEntry
     private let time: Timestamp
     private let date: Timestamp
-    private(set) var commands: [ProposedCommand] = []
     private var body = ByteWriter(capacity: 1_024)
-    private var work = 0
 
     init(tag: PaxosTag, time: Timestamp, date: Timestamp) {
-        (self.tag, self.time, self.date) = (tag, time, date)
+        (entry, self.time, self.date) = (ProposedEntry(tag: tag), time, date)
         body.write(0 as UInt32)
     }
 
-    var isFull: Bool { body.count >= Limits.entry || work >= Self.workLimit }
+    var isFull: Bool { body.count >= Limits.entry || entry.work >= Self.workLimit }
 
-    mutating func append(_ action: Command.Action, from origin: CommandOrigin) -> ProposedCommand {
+    /// Adds a command, and returns its work. `noteName` receives each name that it changes.
+    mutating func append(
+        _ action: Command.Action, from origin: CommandOrigin, noteName: (FileKey) -> Void
+    ) -> Int {
         Command(time: time(of: action), action: action, keyID: origin.address?.key ?? 0).encode(
             into: &body)
-        let command = ProposedCommand(origin: origin, names: action.changedNames, work: action.work)
-        work += command.work
-        commands.append(command)
-        return command
+        entry.origins.append(origin)
+        action.forEachChangedName { place in
+            let name = FileKey.name(place)
+            entry.names.append(name)
+            noteName(name)
+        }
+        let work = action.work
+        entry.work += work
+        return work
     }
 
     mutating func finish() -> [UInt8] {
-        body.patch(UInt32(commands.count), at: 0)
+        body.patch(UInt32(entry.origins.count), at: 0)
         return body.bytes
     }
 
@@ -95,25 +104,23 @@ extension Command.Action {
         return max(count, 1)
     }
 
-    fileprivate var changedNames: [FileKey] {
-        guard case .client(_, _, _, let change) = self else { return [] }
+    fileprivate func forEachChangedName(_ body: (NamePlace) -> Void) {
+        guard case .client(_, _, _, let change) = self else { return }
         switch change {
-        case .create(let creation):
-            return [.name(NamePlace(parent: creation.parent, name: creation.name))]
+        case .create(let creation): body(NamePlace(parent: creation.parent, name: creation.name))
         case .link(_, let parent, let name), .unlink(let parent, let name, _, _),
             .volume(.undelete(_, let parent, let name)):
-            return [.name(NamePlace(parent: parent, name: name))]
-        case .publish, .remove: return change.places.map(FileKey.name)
-        case .volume(.restoreDeleted(let undeletion)): return [.name(undeletion.place)]
+            body(NamePlace(parent: parent, name: name))
+        case .publish, .remove: change.places.forEach(body)
+        case .volume(.restoreDeleted(let undeletion)): body(undeletion.place)
         case .volume(.clone(let items)):
-            return items.filter { $0.action == .create }.map {
-                FileKey.name(NamePlace(parent: $0.target, name: $0.name))
+            for item in items where item.action == .create {
+                body(NamePlace(parent: item.target, name: item.name))
             }
         case .rename(let parent, let name, let newParent, let newName, let flags, _, _, _):
-            let new = FileKey.name(NamePlace(parent: newParent, name: newName))
-            return flags.contains(.exchange)
-                ? [new, FileKey.name(NamePlace(parent: parent, name: name))] : [new]
-        default: return []
+            body(NamePlace(parent: newParent, name: newName))
+            if flags.contains(.exchange) { body(NamePlace(parent: parent, name: name)) }
+        default: break
         }
     }
 

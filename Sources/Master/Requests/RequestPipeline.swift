@@ -7,8 +7,7 @@
 //
 // Invariants:
 //  1. Every queue is bounded (S10), and no tenant can fill one (S16).
-//  2. The commands of an entry and their origins are in the same order.
-//  3. Tenants take turns. The queued changes of one tenant keep their order.
+//  2. Tenants take turns. The queued changes of one tenant keep their order.
 
 import Base
 import Consensus
@@ -35,7 +34,7 @@ struct RequestPipeline: Sendable {
     private var isRenewalNext = false
     /// The changes that `LockQueue` has released. They precede all others.
     private var urgent = Deque<QueuedChange>()
-    private var entries: [(tag: PaxosTag, commands: [ProposedCommand])] = []
+    private var entries: [ProposedEntry] = []
     private var proposedWork = 0
     /// The number of proposed commands that create, remove or replace each name.
     private var changingNames: [FileKey: Int] = [:]
@@ -55,7 +54,7 @@ struct RequestPipeline: Sendable {
             Array(urgent) + [changes, deferred, renewals].flatMap(\.elements)
         return queued.map(\.address) + queries.all.map(\.address) + parked.waiters
     }
-    var proposers: [ReplyAddress] { entries.flatMap(\.commands).compactMap(\.origin.address) }
+    var proposers: [ReplyAddress] { entries.flatMap(\.origins).compactMap(\.address) }
 
     /// Drops a client's requests that are not proposed yet. Returns the queries among them.
     mutating func forget(_ client: Peer) -> [QueuedQuery] {
@@ -129,38 +128,38 @@ struct RequestPipeline: Sendable {
     mutating func add(
         _ action: Command.Action, from origin: CommandOrigin, to batch: inout CommandBatch
     ) {
-        let command = batch.append(action, from: origin)
-        proposedWork += command.work
-        for name in command.names { changingNames[name, default: 0] += 1 }
-        if action.precedesOpens { lastRemoval = batch.tag }
+        let work = batch.append(action, from: origin) { changingNames[$0, default: 0] += 1 }
+        proposedWork += work
+        if action.precedesOpens { lastRemoval = batch.entry.tag }
     }
 
     /// Returns the entry to propose, or nil if the batch is empty.
-    mutating func seal(_ batch: consuming CommandBatch) -> (tag: PaxosTag, entry: [UInt8])? {
-        guard !batch.commands.isEmpty else { return nil }
-        entries.append((batch.tag, batch.commands))
-        return (batch.tag, batch.finish())
+    mutating func seal(_ batch: inout CommandBatch) -> (tag: PaxosTag, entry: [UInt8])? {
+        guard !batch.entry.origins.isEmpty else { return nil }
+        entries.append(batch.entry)
+        return (batch.entry.tag, batch.finish())
     }
 
-    /// The commands of a chosen entry, if this leader has proposed it.
-    mutating func takeChosen(_ tag: PaxosTag?) -> [ProposedCommand] {
+    /// The origins of a chosen entry's commands, if this leader has proposed it. The caller must
+    /// apply the whole entry before it admits another request.
+    mutating func takeChosen(_ tag: PaxosTag?) -> [CommandOrigin] {
         guard let tag, entries.first?.tag == tag else { return [] }
         lastApplied = tag
-        return entries.removeFirst().commands
+        return removeEntry(at: 0)
     }
 
-    mutating func takeFailed(_ tag: PaxosTag) -> [ProposedCommand] {
-        entries.firstIndex { $0.tag == tag }.map { entries.remove(at: $0).commands } ?? []
+    mutating func takeFailed(_ tag: PaxosTag) -> [CommandOrigin] {
+        entries.firstIndex { $0.tag == tag }.map { removeEntry(at: $0) } ?? []
     }
 
-    /// Stops tracking an applied or failed command, and returns the command's origin.
-    mutating func finish(_ command: ProposedCommand) -> CommandOrigin {
-        proposedWork -= command.work
-        for name in command.names {
+    private mutating func removeEntry(at index: Int) -> [CommandOrigin] {
+        let entry = entries.remove(at: index)
+        proposedWork -= entry.work
+        for name in entry.names {
             let count = changingNames.removeValue(forKey: name) ?? 0
             if count > 1 { changingNames[name] = count - 1 }
         }
-        return command.origin
+        return entry.origins
     }
 
     // MARK: Parking (K23)

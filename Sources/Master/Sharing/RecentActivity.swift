@@ -16,9 +16,9 @@ struct RecentLookups: Sendable {
         mutating func insert(_ session: SessionID) {
             guard session != first else { return }
             let index = others.sortedIndex { $0 < session }
-            if index == others.count || others[index] != session {
-                others.insert(session, at: index)
-            }
+            guard index == others.count || others[index] != session else { return }
+            if others.isEmpty { others.reserveCapacity(7) }
+            others.insert(session, at: index)
         }
     }
 

@@ -162,8 +162,9 @@ extension Sharing {
             && context.metadata.tree.delegations.isEnabled == true
         func knowsOpenFiles() -> Bool { files.unknown(now: now).allSatisfy { $0 == session } }
         switch change {
-        case .create(var creation) where creation.kind == .file && creation.isHeld:
-            creation.isHeld = isEnabled
+        case .create where isEnabled: return change
+        case .create(var creation) where creation.kind == .file:
+            creation.isHeld = false
             return .create(creation)
         case .delegate(let wanted, let names):
             guard isEnabled, knowsOpenFiles() else { return nil }
