@@ -13,6 +13,7 @@ struct HostWatch {
     /// The peers whose last report shows a fault.
     private(set) var faults: [PeerIdentity: HostFault] = [:]
     private var nextReport = Instant.zero
+    private var didLogHang = false
     private var refusals: [(release: OlderRelease, at: Instant)] = []
 
     /// The processes that were recently refused for their release.
@@ -31,8 +32,11 @@ struct HostWatch {
         }
     }
 
-    mutating func isReportDue(now: Instant) -> Bool {
-        guard now >= nextReport else { return false }
+    /// A log that begins or ceases to hang is reported at once.
+    mutating func isReportDue(logHangs: Bool, now: Instant) -> Bool {
+        guard exchange(&didLogHang, with: logHangs) != logHangs || now >= nextReport else {
+            return false
+        }
         nextReport = now + Self.reportInterval
         return true
     }

@@ -310,7 +310,7 @@ extension NodeLoop {
         load.observe(busy: Measure.threadBusyTime, now: now)
         surroundings.busyPercent = load.sustainedPercent
         surroundings.keys = dialer.credentials.keys.fingerprints
-        if hosts.isReportDue(now: now) { reportHost() }
+        if hosts.isReportDue(logHangs: core?.logHangs() ?? false, now: now) { reportHost() }
         hosts.expire(now: now)
         (surroundings.refused, surroundings.hostFaults) = (hosts.refused, hosts.faults)
         if surroundings != previous { hasNewSurroundings = true }

@@ -62,6 +62,9 @@ import Wire
         let text = try report(hosts).text
         #expect(text.hasPrefix("MARTLET WARNING: MASTER_DISK_HANGS\n"))
         #expect(text.contains("master 2 cannot write its log") && text.contains("iostat"))
+        // Master 1 is the sample's only voter.
+        let most = HostFacts(faults: [HostFault(role: .master, node: 1, report: host, skew: 0)])
+        #expect(try report(most).text.hasPrefix("MARTLET CRITICAL: MASTER_DISK_HANGS\n"))
     }
 
     @Test("The wrong clock is the one that differs from most others")

@@ -36,6 +36,25 @@ import Wire
         #expect(hint == MasterID(rawValue: UInt16(leader + 1)))
     }
 
+    @Test("The leader blames no client's link during or soon after a stall of the log")
+    func stalledLog() throws {
+        func relayedClients(after request: UInt64) -> Int? {
+            forward(request, to: leader)
+            return group.cores[leader]?.report?.grayFaults.clients.count
+        }
+        // The leader proposes ticks only while a session exists.
+        try #require(group.openSession(1) != nil)
+        #expect(relayedClients(after: 1) == 1)
+        for master in 0..<3 { group.hang(master, true) }
+        group.run(milliseconds: 4_000)
+        #expect(relayedClients(after: 2) == 0)
+        for master in 0..<3 { group.hang(master, false) }
+        group.run(milliseconds: 20_000)
+        #expect(relayedClients(after: 3) == 0)
+        group.run(milliseconds: 11_000)
+        #expect(relayedClients(after: 4) == 1)
+    }
+
     @Test("A request that a later one has overtaken is dropped")
     func order() {
         group.holds = { $1.kind == .relayed && $1.request == 1 }

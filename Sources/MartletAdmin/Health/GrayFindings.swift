@@ -16,8 +16,7 @@ extension CellOverview {
                     text:
                         "master \(master) does not hear \(leaderText)")
             }
-        // Clients also turn to a follower if the leader cannot commit their changes.
-        case .clientCannotReach where hangingMasters.isEmpty: gray.clients.map(fault(of:))
+        case .clientCannotReach: gray.clients.map(fault(of:))
         case .serverFlapping: gray.disks.filter { $0.cause == .flapping }.compactMap(fault(of:))
         case .diskSlow: gray.disks.filter { $0.cause == .slow }.compactMap(fault(of:))
         default: []

@@ -89,7 +89,7 @@ package struct HealthReport: PlainReport {
         }.map { finding in
             let subjects = words.subjects(finding)
             return Line(
-                code: finding.code, severity: finding.severity,
+                code: finding.code, severity: overview.severity(of: finding),
                 cause: words.cause(finding, subjects: subjects),
                 next: overview.space.remedies(for: finding.code) + words.next(finding),
                 subjects: subjects,

@@ -7,7 +7,15 @@ import Wire
 
 extension CellOverview {
     private var releases: [OlderRelease] { hosts?.releases ?? [] }
-    var hangingMasters: [HostFault] { (hosts?.faults ?? []).filter(\.report.logHangs) }
+    private var hangingMasters: [HostFault] { (hosts?.faults ?? []).filter(\.report.logHangs) }
+
+    /// Hanging disks of masters are critical once the other voters have no majority.
+    func severity(of finding: HealthFinding) -> HealthFinding.Severity {
+        guard finding.code == .masterDiskHangs else { return finding.severity }
+        let (voters, hanging) = (status.masters.filter(\.isVoter), hangingMasters.map(\.node))
+        let working = voters.count { $0.isUp && !hanging.contains(UInt64($0.id.rawValue)) }
+        return working * 2 > voters.count ? .warning : .critical
+    }
 
     func hostFaults(_ code: HealthFinding.Code) -> [HealthFault] {
         switch code {

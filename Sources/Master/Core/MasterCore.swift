@@ -287,7 +287,8 @@ package struct MasterCore: NodeCore, Sendable {
     private mutating func applyCommands(_ reader: consuming ByteReader, of entry: ChosenEntry)
         throws(DecodeError)
     {
-        var origins = (leader?.requests.takeChosen(entry.tag) ?? []).makeIterator()
+        let now = context.now
+        var origins = (leader?.requests.takeChosen(entry.tag, now: now) ?? []).makeIterator()
         var isCheckpoint = false
         for _ in 0..<(try reader.read(UInt32.self)) {
             let command = try Command(from: &reader)

@@ -52,7 +52,8 @@ extension Leader {
         -> (tag: PaxosTag, entry: [UInt8])?
     {
         guard context.proposals.hasQueued || requests.canProposeChange else { return nil }
-        var batch = CommandBatch(tag: tags.next(), time: context.logTime, date: context.date)
+        var batch = CommandBatch(
+            tag: tags.next(), time: context.logTime, date: context.date, now: context.now)
         while !batch.isFull {
             // The leader's own commands go first: they are few, and clients depend on them.
             if let (action, purpose) = context.proposals.next() {

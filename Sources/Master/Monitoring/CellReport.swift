@@ -138,8 +138,10 @@ package struct CellReport {
     }
 
     package var grayFaults: GrayFaults {
-        let remotes = local.clients.relay.active(now: context.now).prefix(
-            CellDiagnostics.clientLimit)
+        // Clients also turn to a follower while the log stalls, and return only some time later.
+        let hasStalled = leader.requests.hasStalled(within: Limits.sessionTerm, now: context.now)
+        let relayed = hasStalled ? [] : local.clients.relay.active(now: context.now)
+        let remotes = relayed.prefix(CellDiagnostics.clientLimit)
         let sessions = remotes.isEmpty ? [] : metadata.sessions.views
         let clients = remotes.map { remote in
             // Match the key too, because a client could claim the session of another key.

@@ -27,6 +27,7 @@ enum CommandOrigin: Sendable {
 /// What the leader remembers of an entry until it is applied or has failed.
 struct ProposedEntry: Sendable {
     let tag: PaxosTag
+    let since: Instant
     /// One for each command, in the same order.
     var origins: [CommandOrigin] = []
     /// The names that the commands create, unlink or replace.
@@ -44,8 +45,8 @@ struct CommandBatch {
     private let date: Timestamp
     private var body = ByteWriter(capacity: 1_024)
 
-    init(tag: PaxosTag, time: Timestamp, date: Timestamp) {
-        (entry, self.time, self.date) = (ProposedEntry(tag: tag), time, date)
+    init(tag: PaxosTag, time: Timestamp, date: Timestamp, now: Instant) {
+        (entry, self.time, self.date) = (ProposedEntry(tag: tag, since: now), time, date)
         body.write(0 as UInt32)
     }
 

@@ -36,6 +36,8 @@ struct RequestPipeline: Sendable {
     private var urgent = Deque<QueuedChange>()
     private var entries: [ProposedEntry] = []
     private var proposedWork = 0
+    /// When the log last chose an entry that had stalled.
+    private var lastStall: Instant?
     /// The number of proposed commands that create, remove or replace each name.
     private var changingNames: [FileKey: Int] = [:]
     private var parked = ParkedRequests()
@@ -142,9 +144,10 @@ struct RequestPipeline: Sendable {
 
     /// The origins of a chosen entry's commands, if this leader has proposed it. The caller must
     /// apply the whole entry before it admits another request.
-    mutating func takeChosen(_ tag: PaxosTag?) -> [CommandOrigin] {
+    mutating func takeChosen(_ tag: PaxosTag?, now: Instant) -> [CommandOrigin] {
         guard let tag, entries.first?.tag == tag else { return [] }
         lastApplied = tag
+        if isStalled(now: now) { lastStall = now }
         return removeEntry(at: 0)
     }
 
@@ -160,6 +163,18 @@ struct RequestPipeline: Sendable {
             if count > 1 { changingNames[name] = count - 1 }
         }
         return entry.origins
+    }
+
+    // MARK: Stalls
+
+    /// Whether the oldest entry has waited so long that its clients are about to time out.
+    private func isStalled(now: Instant) -> Bool {
+        !entries.isEmpty && now - entries[0].since >= Limits.requestTimeout * 3 / 4
+    }
+
+    /// Whether the log is stalled, or was within the given time.
+    func hasStalled(within time: Interval, now: Instant) -> Bool {
+        isStalled(now: now) || lastStall.map { now - $0 < time } ?? false
     }
 
     // MARK: Parking (K23)
