@@ -1,6 +1,7 @@
 // Measures the latency of client requests and disk syncs, and collects a server's metrics.
 
 import Base
+import Platform
 import Store
 import Transport
 import Wire
@@ -16,8 +17,7 @@ struct LoopMeter {
     private static let slow = (
         request: Interval.milliseconds(500), sync: Interval.milliseconds(100)
     )
-    /// When the next slow request may be logged, and the number of those that were not.
-    private var slowLog = (next: Instant.zero, omitted: 0)
+    private var slowLog = LogThrottle()
     /// The callbacks that wait for the core's metrics, in the order in which the core was asked.
     private var waiting: [(scope: MeasureScope, callbacks: [([Measure]) -> Void])] = []
 
@@ -28,19 +28,16 @@ struct LoopMeter {
         requests[request.number].add(time)
         guard time >= Self.slow.request else { return nil }
         let name = RequestNames.all[request.number]
-        guard !RequestNames.isPatient(name) else { return nil }
-        guard now >= slowLog.next else {
-            slowLog.omitted += 1
+        guard !RequestNames.isPatient(name), let others = slowLog.admit(now: now) else {
             return nil
         }
-        let omitted = exchange(&slowLog, with: (now + .seconds(1), 0)).omitted
         // A sync that took a small part of the time does not explain it.
         let sync = slowSyncs.filter { $0.end > request.since }.map { $0.end - $0.since }
             .filter { $0 * 4 >= time }.max()
         let disk = sync.map { "a write to this disk took \($0.nanoseconds / 1_000_000) ms" }
         return "slow: \(name) took \(time.nanoseconds / 1_000_000) ms: "
             + (disk ?? "it waited for a client, for replicas or in a queue; this disk was not slow")
-            + (omitted > 0 ? " (\(omitted) more slow requests since the last such line)" : "")
+            + others
     }
     mutating func began(_ effect: DiskEffect, at now: Instant) {
         switch effect {

@@ -21,6 +21,7 @@ final class CallMeter: Sendable {
     private static let slow = Interval.seconds(1)
     private static let operationCount = 64
     private let times = Locked([Distribution](repeating: Distribution(), count: operationCount))
+    private let slowLog = Locked(LogThrottle())
     private let log: Logger
 
     init(_ log: Logger) { self.log = log }
@@ -29,10 +30,12 @@ final class CallMeter: Sendable {
     func add(_ operation: UInt32, of inode: UInt64, since: Instant) {
         guard operation < Self.operationCount else { return }
         let time = BootClock.now() - since
-        if time >= Self.slow, let name = Self.names[operation], name != "setlkw" {
+        if time >= Self.slow, let name = Self.names[operation], name != "setlkw",
+            let others = slowLog.withLock({ $0.admit(now: since + time) })
+        {
             let milliseconds = time.nanoseconds / 1_000_000
-            let servers = SlowRequests.text(since: since)
-            log.notice("slow: \(name) of inode \(inode) took \(milliseconds) ms: \(servers)")
+            let details = SlowRequests.text(since: since) + others
+            log.notice("slow: \(name) of inode \(inode) took \(milliseconds) ms: \(details)")
         }
         times.withLock { $0[Int(operation)].add(time) }
     }
