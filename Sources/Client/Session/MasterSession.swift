@@ -597,6 +597,10 @@ extension MetadataRequest {
     /// Why the leader may keep answering this request with `retry`.
     fileprivate var retryReason: String {
         if isDump { return "it is writing a metadata checkpoint" }
+        if case .change(.volume(.acquire)) = body {
+            return "a snapshot of the volume is being taken, or other clients still hold the rest "
+                + "of its quota, also with removed files (see `martlet volume list`)"
+        }
         return "another client holds the file or directory (see `martlet client list`), "
             + "or no replica set accepts data (see `martlet health`)"
     }
