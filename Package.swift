@@ -85,7 +85,7 @@ let package = Package(
         module("MasterState", "Base", "FileTree"),
         module("Placement", "Base"),
         module("Replication", "Base", deque),
-        module("Blocks", "Base", "CLZ4"),
+        module("Blocks", "Base", "CLZ4", "CISAL"),
         module("Store", "Base", "Blocks"),
         module("ClientPure", "Base", "FileTree", path: "Sources/Client/Pure", settings: inlinable),
         module("Wire", "Base"),
@@ -170,7 +170,7 @@ let package = Package(
             "Simulation", "Base", "Platform", "Consensus", "FileTree", "MasterState", "Replication",
             "Store", "Wire", "Transport", "Node", "Master", "ChunkServer", "ClientSessions",
             "ClientData", "Client", "ClientKernel", "ClientAdmin", "LayerWorker", "MartletKit",
-            "Supervisor", "VolumeTools", "DiskModel", "S3Protocol", "S3Gateway",
+            "Supervisor", "VolumeTools", "DiskModel", "S3Protocol", "S3Gateway", "Blocks",
             path: "Tests/Simulation", settings: withoutDebugInfo),
         module(
             "Exploration", "Base", "Consensus", "MasterState", "Replication",

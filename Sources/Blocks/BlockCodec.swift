@@ -69,6 +69,41 @@ package enum BlockCodec {
         }
     }
 
+    /// A block that is stored as it is. The extent shares the memory of its content.
+    static func encode(raw content: ArraySlice<UInt8>, as block: UInt16, of chunk: ChunkID)
+        -> Extent
+    {
+        let place = ExtentPlace(chunk: chunk, block: block, start: 0, fileEnd: 0, modified: .zero)
+        return content.withUnsafeBytes { extent($0, at: place, codec: .raw, payload: content) }
+    }
+
+    /// The extent of a verified payload whose page checksums are unknown.
+    static func extent(
+        _ payload: ArraySlice<UInt8>, _ codec: Codec, length: UInt32, at place: ExtentPlace
+    ) throws(BlockError) -> Extent {
+        var content = payload
+        if codec == .lz4 {
+            var bytes = [UInt8](repeating: 0, count: Int(length))
+            let isWhole = bytes.withUnsafeMutableBytes { decompress(payload, into: $0) }
+            content = isWhole ? bytes[...] : []
+        }
+        guard content.count == length else { throw .damagedPayload }
+        return content.withUnsafeBytes { extent($0, at: place, codec: codec, payload: payload) }
+    }
+
+    /// Returns false unless the payload fills the destination exactly.
+    private static func decompress(
+        _ payload: ArraySlice<UInt8>, into destination: UnsafeMutableRawBufferPointer
+    ) -> Bool {
+        let decoded = payload.withUnsafeBytes { payload in
+            LZ4_decompress_safe(
+                payload.baseAddress?.assumingMemoryBound(to: CChar.self),
+                destination.baseAddress?.assumingMemoryBound(to: CChar.self),
+                Int32(payload.count), Int32(destination.count))
+        }
+        return Int(decoded) == destination.count
+    }
+
     /// Writes the content of an extent to `destination`, which has exactly `extent.length` bytes;
     /// what was there is garbage after an error.
     package static func decode(
@@ -89,13 +124,7 @@ package enum BlockCodec {
             return
         }
         try verify(extent)
-        let decoded = extent.payload.withUnsafeBytes { payload in
-            LZ4_decompress_safe(
-                payload.baseAddress?.assumingMemoryBound(to: CChar.self),
-                destination.baseAddress?.assumingMemoryBound(to: CChar.self),
-                Int32(payload.count), Int32(destination.count))
-        }
-        guard Int(decoded) == destination.count else { throw .damagedPayload }
+        guard decompress(extent.payload, into: destination) else { throw .damagedPayload }
         try verifyPages(of: extent, content: UnsafeRawBufferPointer(destination))
     }
 
@@ -125,6 +154,12 @@ package enum BlockCodec {
         guard extent.payload.withUnsafeBytes({ Checksum(of: $0) }) == extent.stored else {
             throw .storedChecksum
         }
+    }
+
+    /// Whether the payload and the content match all their checksums.
+    package static func isIntact(_ extent: Extent) -> Bool {
+        guard (try? verify(extent)) != nil else { return false }
+        return extent.codec == .raw ? hasIntactPages(extent) : (try? decode(extent)) != nil
     }
 
     /// Whether the payload of a raw extent matches its page checksums.

@@ -1,1 +1,2 @@
 #include <isa-l/crc.h>
+#include <isa-l/erasure_code.h>

@@ -80,7 +80,7 @@ package final class ChunkServer: Sendable {
             configuration.laterDisks = options.laterDisks
             var core = ChunkServerCore(configuration)
             core.witness = options.witness
-            var (standing, witness) = (Standing(), LogWitness())
+            var (standing, witness, hasVolumes) = (Standing(), LogWitness(), false)
             return HostedCore(
                 step: { events, time in
                     let turn = core.turn(events, time)
@@ -96,9 +96,9 @@ package final class ChunkServer: Sendable {
                     }
                     return turn
                 }, validKeys: { core.clients.permits.validKeys },
-                hasVolumes: {
-                    if core.hasVolumes { volumesEnabled() }
-                    return core.hasVolumes
+                requiredFeature: {
+                    if core.hasVolumes, !exchange(&hasVolumes, with: true) { volumesEnabled() }
+                    return core.hasVolumes ? .volumes : .basics
                 })
         }
     }

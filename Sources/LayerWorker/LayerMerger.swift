@@ -18,16 +18,8 @@ import ClientMetadata
 import ClientSessions
 
 struct LayerMerger: Sendable {
-    enum Result: Hashable {
-        case done
-        /// The job is not worth its copying.
-        case declined
-        /// The chain has changed, or one of its sets does not answer. The leader repeats the job.
-        case outdated
-    }
     /// The blocks that are read before they are written: 4 MiB.
     private static let batch = 64
-    private static let stepTimeout = Interval.seconds(30)
 
     private let metadata: MetadataClient
     private let data: DataPath
@@ -37,23 +29,23 @@ struct LayerMerger: Sendable {
         (self.metadata, self.data, self.cancellation) = (metadata, data, cancellation)
     }
 
-    private var deadline: Deadline { Deadline(Self.stepTimeout, cancellation) }
+    private var deadline: Deadline { Deadline(LayerWorker.stepTimeout, cancellation) }
 
     /// Errors: io (a layer is damaged or lost), noSpace, interrupted, timedOut.
-    func perform(_ job: LayerJob) throws(FileError) -> Result {
-        switch job {
-        case .merge(let layers, let next):
-            do throws(FileError) {
-                return try merge(layers, next: next, isComplete: false)
-            } catch {
-                guard error == .noSpace else { throw error }
-                // Unlike flattening, a merge always frees at least as much as it copies.
-                return try merge(layers, next: next, isComplete: false, usesReserve: true)
-            }
-        case .flatten(let inode, let index):
-            guard let chain = try writableChain(of: inode, index: index) else { return .outdated }
-            return try merge(chain.layers, next: nil, isComplete: true)
+    func merge(_ layers: [ChunkLayer], next: ChunkID?) throws(FileError) -> JobResult {
+        do throws(FileError) {
+            return try merge(layers, next: next, isComplete: false)
+        } catch {
+            guard error == .noSpace else { throw error }
+            // Unlike flattening, a merge always frees at least as much as it copies.
+            return try merge(layers, next: next, isComplete: false, usesReserve: true)
         }
+    }
+
+    /// Errors as `merge`.
+    func flatten(_ inode: InodeID, index: UInt32) throws(FileError) -> JobResult {
+        guard let chain = try writableChain(of: inode, index: index) else { return .outdated }
+        return try merge(chain.layers, next: nil, isComplete: true)
     }
 
     /// Thaws a file and gives its chunk a top layer. Returns nil if nothing is left to flatten.
@@ -74,7 +66,7 @@ struct LayerMerger: Sendable {
 
     private func merge(
         _ layers: [ChunkLayer], next: ChunkID?, isComplete: Bool, usesReserve: Bool = false
-    ) throws(FileError) -> Result {
+    ) throws(FileError) -> JobResult {
         guard layers.count > 1 else { return .declined }
         guard let maps = try blockMaps(of: layers) else { return .outdated }
         let plans = MergePlan.steps(layers, maps: maps.map(\.stored), isComplete: isComplete)
@@ -91,7 +83,7 @@ struct LayerMerger: Sendable {
             defer { try? claim?.release(deadline) }
             guard let number = try copy(plan, layers, onto: map),
                 try bypass(
-                    layers[plan.skipped].map(\.chunk), from: target,
+                    layers[plan.skipped], from: target,
                     next: end < layers.count ? layers[end].chunk : next, number)
             else { return .outdated }
         }
@@ -100,11 +92,13 @@ struct LayerMerger: Sendable {
 
     /// Returns false if the chain has changed. Skipping nothing only confirms the chain.
     private func bypass(
-        _ skipped: [ChunkID], from target: ChunkLayer, next: ChunkID?, _ number: RecordNumber
+        _ skipped: ArraySlice<ChunkLayer>, from target: ChunkLayer, next: ChunkID?,
+        _ number: RecordNumber
     ) throws(FileError) -> Bool {
-        let bypass = LayerBypass(
-            target: target.chunk, skipped: skipped, next: next,
+        var bypass = LayerBypass(
+            target: target.chunk, skipped: skipped.map(\.chunk), next: next,
             number: SetNumber(set: target.set, number: number))
+        bypass.stripe = skipped.last?.stripe?.id ?? .none
         return try metadata.change(.volume(.bypass(bypass)), deadline) == .done
     }
 
@@ -146,12 +140,9 @@ struct LayerMerger: Sendable {
                     extents.append(
                         Layers.extent(bytes, block: block, for: target.chunk, probe: &probe))
                 case .damaged:
-                    let read = BlockRead(source, block: block, count: 1)
-                    let session = try metadata.masters.session(deadline)
-                    guard try data.source.isGivenUp(read, in: session, deadline) else { throw .io }
-                    let length = UInt32(source.visibleBytes(of: Int(block)))
-                    extents.append(
-                        Extent(lost: target.chunk, block: block, start: 0, length: length))
+                    var lost = try data.layers.loss(of: block, in: source, deadline)
+                    lost.chunk = target.chunk
+                    extents.append(lost)
                 }
             }
             let session = try metadata.masters.session(deadline)

@@ -1,9 +1,10 @@
 // The layer worker: a client in each chunk server process that takes jobs from the leader. It
-// merges layers that only one chain needs, flattens deep chains, and moves data to a new goal.
+// merges layers that only one chain needs, flattens deep chains, and moves data to a new goal. It
+// also encodes cold layers, and rebuilds their shards.
 //
 // Invariants:
 //  1. It has a session only while it has jobs, and for a short time afterwards.
-//  2. After each job it rests for as long as the job took.
+//  2. After each job but a rebuild, it rests for as long as the job took.
 
 import Base
 package import Client
@@ -13,7 +14,16 @@ import Logging
 import Platform
 import Wire
 
+enum JobResult: Hashable {
+    case done
+    /// The job is not worth its copying.
+    case declined
+    /// The chain has changed, or one of its sets does not answer. The leader repeats the job.
+    case outdated
+}
+
 package final class LayerWorker: Sendable {
+    static let stepTimeout = Interval.seconds(30)
     /// Without jobs, the pause between two queries doubles from the first value to the second.
     private static let idlePause = (first: Interval.milliseconds(250), last: Interval.seconds(4))
     /// The pause between two queries while the leader has more jobs.
@@ -26,14 +36,18 @@ package final class LayerWorker: Sendable {
 
     private let files: FileSystem
     private let merger: LayerMerger
+    private let encoder: LayerEncoder
+    private let beginsCoding: @Sendable () -> Void
     private let cancellation = Cancellation()
     private let isStopped = Monitor(false)
     private let nextWarning = Monitor(Instant.zero)
 
     /// `files` is a client with the cell key that nothing else uses. Its owner connects it before
-    /// `run`, and closes it afterwards.
-    package init(_ files: FileSystem) {
-        self.files = files
+    /// `run`, and closes it afterwards. `beginsCoding` is called before each encoding or rebuild.
+    package init(_ files: FileSystem, beginsCoding: @escaping @Sendable () -> Void = {}) {
+        (self.files, self.beginsCoding) = (files, beginsCoding)
+        encoder = LayerEncoder(
+            metadata: files.metadata, data: files.data, cancellation: cancellation)
         merger = LayerMerger(metadata: files.metadata, data: files.data, cancellation: cancellation)
     }
 
@@ -53,7 +67,7 @@ package final class LayerWorker: Sendable {
             var hasFailed = false
             for job in jobs where !cancellation.isCancelled {
                 let result = perform(job)
-                if result == .declined { declined.append(job) }
+                if result == .declined || job.isRebuild && result != .done { declined.append(job) }
                 if result == nil { hasFailed = true }
                 lastJob = BootClock.now()
             }
@@ -84,16 +98,25 @@ package final class LayerWorker: Sendable {
     }
 
     /// Returns nil after a failure. The leader offers the job again later.
-    private func perform(_ job: LayerJob) -> LayerMerger.Result? {
+    private func perform(_ job: LayerJob) -> JobResult? {
         let start = BootClock.now()
-        var result: LayerMerger.Result?
+        defer { if !job.isRebuild { _ = rest(BootClock.now() - start) } }
         do throws(FileError) {
-            result = try merger.perform(job)
+            switch job {
+            case .merge(let layers, let next): return try merger.merge(layers, next: next)
+            case .flatten(let inode, let index): return try merger.flatten(inode, index: index)
+            case .freeze(let inode, _): return try encoder.freeze(inode)
+            case .encode(let layer):
+                beginsCoding()
+                return try encoder.encode(layer)
+            case .rebuild(let layer, let target):
+                beginsCoding()
+                return try encoder.rebuild(layer, into: target)
+            }
         } catch {
             warn(about: job, error)
+            return nil
         }
-        _ = rest(BootClock.now() - start)
-        return result
     }
 
     private func warn(about job: LayerJob, _ error: FileError) {
@@ -104,6 +127,9 @@ package final class LayerWorker: Sendable {
             switch job {
             case .merge(let layers, _): "merge the layers in sets \(layers.prefix(4).map(\.set))"
             case .flatten(let inode, let index): "flatten chunk \(index) of inode \(inode)"
+            case .freeze(let inode, _): "freeze inode \(inode)"
+            case .encode(let layer): "encode chunk \(layer)"
+            case .rebuild(let layer, _): "rebuild chunk \(layer.chunk) of group \(layer.set)"
             }
         let remedy = error == .noSpace ? "free or add space" : "see martlet health"
         clientLog.warning("the layer worker cannot \(task), and will retry: \(error); \(remedy)")
@@ -119,4 +145,8 @@ package final class LayerWorker: Sendable {
         }
         session.die()
     }
+}
+
+extension LayerJob {
+    fileprivate var isRebuild: Bool { if case .rebuild = self { true } else { false } }
 }

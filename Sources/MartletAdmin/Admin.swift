@@ -10,6 +10,7 @@ import ClientAdmin
 package import ClientSessions
 package import MartletKit
 import Platform
+import Supervisor
 import VolumeTools
 package import Wire
 
@@ -131,20 +132,32 @@ package struct Admin: SetSource, Sendable {
         let status = try status()
         var sets: [SetStatus] = []
         try forEachMapPage { sets += $0 }
-        return try overview(status, .all(sets))
+        var overview = try overview(status, .all(sets))
+        overview.replaceSets(try overview.addingGroups(to: sets, from: self))
+        return overview
     }
 
-    /// The number of sets that do not serve, except for restored ones that await an operator.
+    /// The number of sets that do not serve, except for spare columns, and for restored sets that
+    /// await an operator.
     package func offlineSets() throws(MartletError) -> Int {
-        try overview(with: [.irregular]).sets.count { !$0.isServing && $0.held == nil }
+        try overview(with: [.irregular]).sets.count {
+            !$0.isServing && $0.held == nil && !$0.isSpareColumn
+        }
     }
 
     private func overview(
         _ status: CellStatus, _ sets: CellOverview.Sets
     ) throws(MartletError) -> CellOverview {
-        CellOverview(
+        var overview = CellOverview(
             status: status, sets: sets, operations: try operations(),
             facts: try facts(), diagnostics: try diagnostics())
+        overview.coding = try coding()
+        return overview
+    }
+
+    /// Empty if the leader runs an older release.
+    func coding() throws(MartletError) -> CodingFacts {
+        if case .coding(let facts) = try reply(to: .coding) { facts } else { CodingFacts() }
     }
 
     /// Nil if the leader runs an older release.

@@ -20,7 +20,7 @@ package final class MasterServer: Sendable {
             var core = MasterCore(master)
             return HostedCore(
                 step: { core.turn($0, $1) }, validKeys: { core.validKeys },
-                hasVolumes: { core.hasVolumes }, logHangs: { core.logHangs },
+                requiredFeature: { core.requiredFeature }, logHangs: { core.logHangs },
                 readiness: { core.readiness })
         }
         return MasterServer(loop)

@@ -107,5 +107,12 @@ package struct Command: Hashable, Sendable {
         case correctDate(Timestamp)
         /// These sessions hold nothing that the conversion has relabelled (V27). -> done
         case exemptSessions(conversion: UInt32, [SessionID])
+        /// Passes a volume's cold barrier if it is due (E1). -> done or refused
+        case coldBarrier(VolumeID)
+        /// A new group, with a new column on each disk. A replacement shares the old group's column
+        /// where the disk is nil. The group gets the last set identifier. -> done or conflict
+        case createGroup(ErasureCode, [DiskID?], replacing: SetID?)
+        /// Closes an unused group, or removes one whose closing is archived. -> done or conflict
+        case endGroup(SetID)
     }
 }

@@ -71,6 +71,9 @@ extension Command {
         case .freeLease(let session, let volume): writer.put(tag: 38, session, volume)
         case .freeLocks(let session): writer.put(tag: 39, session)
         case .scheduledSnapshot(let volume, let identity): writer.put(tag: 28, volume, identity)
+        case .coldBarrier(let volume): writer.put(tag: 43, volume)
+        case .createGroup(let code, let disks, let old): writer.put(tag: 44, code, disks, old)
+        case .endGroup(let group): writer.put(tag: 45, group)
         }
     }
 
@@ -142,6 +145,9 @@ extension Command {
         case 41: action = try .correctDate(reader.get())
         case 42: action = try .listAbsentDisks(reader.get(atMost: ClusterMap.diskLimit))
         case 36: action = try .exemptSessions(conversion: reader.get(), reader.get())
+        case 43: action = try .coldBarrier(reader.get())
+        case 44: action = try .createGroup(reader.get(), reader.get(), replacing: reader.get())
+        case 45: action = try .endGroup(reader.get())
         default: throw .invalid(field: "command", value: UInt64(tag))
         }
     }

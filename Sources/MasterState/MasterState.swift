@@ -36,6 +36,8 @@ package struct MasterState: Sendable {
     package internal(set) var settings = SettingsTable()
     package internal(set) var events = EventLog()
     package internal(set) var elections = ElectionHistory()
+    /// The columns that the last `endGroup` has removed. A checkpoint omits them.
+    package internal(set) var endedColumns: [SetID] = []
 
     /// Creates the state of a new cell. Every master of a cell must be given the same mode. The
     /// owner applies until the log records the leader's.
@@ -70,13 +72,7 @@ package struct MasterState: Sendable {
         }
         switch command.action {
         case .client(let session, let number, let firstIncomplete, let change):
-            if sessions.contains(session), keys.keyID(of: session) != command.keyID {
-                return .failed(.accessDenied)
-            }
-            if change.isAudited { events.author = sessions.records[session]?.label }
-            let outcome = applyOnce(session, number, firstIncomplete, change)
-            if case .done = outcome { archive.pinLayers(of: change, in: slot) }
-            return outcome
+            return apply(change, of: session, with: command.keyID, number, firstIncomplete)
         case .openSession(let nonce, let label):
             return openSession(nonce, label, with: command.keyID)
         case .tick: tick()
@@ -119,11 +115,29 @@ package struct MasterState: Sendable {
         case .exemptSessions(let number, let ids): tree.noteRefreshed(Set(ids), after: number)
         case .archive(let step): return apply(step)
         case .skipRestore(let number): return skipRestore(number)
+        case .coldBarrier(let volume):
+            return tree.passColdBarrier(of: volume, at: date, format: format)
+        case .createGroup(let code, let disks, let old):
+            return createGroup(code, on: disks, replacing: old)
+        case .endGroup(let group): return endGroup(group)
         case .scheduledSnapshot(let volume, let identity):
             return tree.takeScheduledSnapshot(
                 of: volume, identity: identity, at: date, format: format)
         }
         return .done
+    }
+
+    @inline(__always) private mutating func apply(
+        _ change: Change, of session: SessionID, with key: UInt64, _ number: RequestNumber,
+        _ firstIncomplete: RequestNumber
+    ) -> Outcome {
+        if sessions.contains(session), keys.keyID(of: session) != key {
+            return .failed(.accessDenied)
+        }
+        if change.isAudited { events.author = sessions.records[session]?.label }
+        let outcome = applyOnce(session, number, firstIncomplete, change)
+        if case .done = outcome { archive.pinLayers(of: change, in: applied) }
+        return outcome
     }
 
     private mutating func recordVolumeEvents() {
@@ -142,8 +156,9 @@ package struct MasterState: Sendable {
         }
     }
 
-    /// Brings the cluster map's index of sets with pending orders up to date.
+    /// Brings the cluster map's counts of shards and its index of pending orders up to date.
     mutating func indexOrders() {
+        for column in tree.takeUncountedShards() { cluster.addChunk(to: column) }
         for set in tree.takeChangedSets() {
             cluster.note(set, hasOrders: tree.chunks.hasOrders(in: set))
         }
@@ -152,7 +167,7 @@ package struct MasterState: Sendable {
     /// Ends everything whose deadline has passed, and seals the deletion orders.
     private mutating func tick() {
         for session in sessions.expired(at: time) { expire(session) }
-        tree.sealDrops(except: archive.pins.contains)
+        tree.sealDrops { [pins = archive.pins] in pins.contains($0.pin) }
         for server in settings.endServerMaintenance(at: date) {
             cluster.note(.restEnded, of: server, &events)
         }

@@ -9,7 +9,9 @@ extension MasterState {
     mutating func operate(_ operation: Operation) -> Outcome {
         do throws(Refusal) {
             switch operation {
-            case .drain(let server, let isDraining): try cluster.drain(server, isDraining, &events)
+            case .drain(let server, let isDraining):
+                if isDraining, cluster.server(server) != nil { try checkCodes(draining: server) }
+                try cluster.drain(server, isDraining, &events)
             case .removeServer(let server):
                 try cluster.removeServer(server, &rebalancer, &events)
                 settings.setMaintenance(of: server, until: nil)
@@ -104,7 +106,8 @@ extension MasterState {
     mutating func changeEpoch(_ configuration: SetConfiguration, _ incarnations: [Incarnation])
         -> Outcome
     {
-        cluster.changeEpoch(
+        guard admits(configuration.members, to: configuration.set) else { return .conflict }
+        return cluster.changeEpoch(
             configuration, incarnations, enforcedGoal: settings.enforcedGoal, at: time, &rebalancer,
             &events)
     }
@@ -134,6 +137,8 @@ extension MasterState {
         let outcome = changeEpoch(next, members.compactMap { cluster.disk($0)?.incarnation })
         guard case .set = outcome else { throw Refusal(.changedSet, set.rawValue) }
         if format >= Feature.lostSets.format { cluster.waiveNumber(of: set) }
+        // The column would otherwise look sound once its damage is given up.
+        if cluster.set(set)?.isColumn == true { try cluster.noteLostWrites(of: set) }
         events.note(.lossAccepted, set.rawValue)
         return outcome
     }

@@ -77,20 +77,21 @@ package typealias CoreStep = ([NodeEvent], NodeTime) -> (effects: [NodeEffect], 
 package struct HostedCore {
     let step: CoreStep
     let validKeys: () -> ValidKeys
-    let hasVolumes: () -> Bool
+    let requiredFeature: () -> Feature
     let logHangs: () -> Bool
     let readiness: (() -> Readiness)?
 
-    /// All closures refer to the same core. Once `hasVolumes` has returned true, the loop refuses
-    /// older releases and does not call it again. Without `readiness`, the pages answer /ready.
+    /// All closures refer to the same core. The loop refuses the releases that lack the
+    /// `requiredFeature`. Without `readiness`, the pages answer /ready.
     package init(
         step: @escaping CoreStep, validKeys: @escaping () -> ValidKeys,
-        hasVolumes: @escaping () -> Bool = { false }, logHangs: @escaping () -> Bool = { false },
+        requiredFeature: @escaping () -> Feature = { .basics },
+        logHangs: @escaping () -> Bool = { false },
         readiness: (() -> Readiness)? = nil
     ) {
         self.step = step
         self.validKeys = validKeys
-        self.hasVolumes = hasVolumes
+        self.requiredFeature = requiredFeature
         self.logHangs = logHangs
         self.readiness = readiness
     }

@@ -111,7 +111,7 @@ package final class NodeLoop: LinkOwner, @unchecked Sendable {
     private var admission: Admission
     private var gate = KeyGate()
     private var hosts = HostWatch()
-    private var hasVolumes = false
+    private var requiredFeature = Feature.basics
     /// After a change, the core receives this at the start of the next turn.
     private var surroundings = NodeSurroundings(space: DiskSpace(), connections: ConnectionCounts())
     private var hasNewSurroundings = true
@@ -281,7 +281,7 @@ extension NodeLoop {
         inbox.removeAll(keepingCapacity: true)
         arrival = nil
         self.wakeTime = wakeTime
-        if !hasVolumes, core.hasVolumes() { closeOlderLinks() }
+        require(core.requiredFeature())
         for effect in effects where !isStopped { carryOut(effect, time.now) }
         reader?.submit()
         for link in unflushed { link.flush() }
@@ -450,21 +450,24 @@ extension NodeLoop {
 // The minimum protocol version.
 extension NodeLoop {
     private func refusal(ofVersion version: UInt16) -> Refused? {
-        guard hasVolumes, version < Feature.volumes.version else { return nil }
+        guard version < requiredFeature.version else { return nil }
         return Refused(
             reason: .version,
-            text: "this cell has had volumes, so it needs protocol version "
-                + "\(Feature.volumes.version) or later: upgrade martlet on this host")
+            text: "this cell has had \(requiredFeature.subject), so it needs protocol version "
+                + "\(requiredFeature.version) or later: upgrade martlet on this host")
     }
 
-    private func closeOlderLinks() {
-        hasVolumes = true
+    private func require(_ feature: Feature) {
+        guard feature.version > requiredFeature.version else { return }
+        requiredFeature = feature
         for link in links where link.isOpen { closeIfOlder(link) }
     }
 
     private func closeIfOlder(_ link: Link) {
         guard let refusal = link.peer.flatMap({ refusal(ofVersion: $0.version) }) else { return }
-        logger.info("closing the connection with \(link.name): its release lacks volumes")
+        logger.info(
+            "closing the connection with \(link.name): its release lacks \(requiredFeature.subject)"
+        )
         link.refuse(refusal)
     }
 }

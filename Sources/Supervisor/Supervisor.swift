@@ -12,6 +12,7 @@
 //  3. No set is reviewed between the steps of a round, when the placement views are outdated.
 
 package import Base
+import FileTree
 package import MasterState
 import Placement
 package import Wire
@@ -34,6 +35,7 @@ package struct Supervisor: Sendable {
     private(set) var repairer = Repairer()
     private(set) var slowDisks = SlowDiskDetector()
     private(set) var census = SetCensus()
+    package var groups = GroupKeeper()
 
     /// Starts the supervision under a new leader.
     package init(_ context: inout MasterContext) {
@@ -53,7 +55,7 @@ package struct Supervisor: Sendable {
         let hasReviews = cluster.reviews.hasWork || repairer.queue.hasWork
         let hasWork =
             hasReviews && Self.mayReview(context) || ReportReader.canReadBacklog(cluster)
-            || cluster.orders.hasWork || rounds.nextStep != nil
+            || cluster.orders.hasWork || rounds.nextStep != nil || groups.hasWork
         return hasWork ? context.now : rounds.wakeTime
     }
 
@@ -111,11 +113,36 @@ package struct Supervisor: Sendable {
             cluster.servers.forgetNames()
             if operation.changesAnySet { cluster.reviews.addAllSets() }
             rounds.request()
+        case .createGroup, .endGroup, .client(_, _, _, .volume(.moveStripe)):
+            if outcome == .done { followGroups(after: action, context) }
         default: break
         }
-        guard case .set(let set) = outcome,
-            let state = cluster.sets.refresh(set.set, cluster.servers.disks, context)
-        else { return }
+        if case .set(let set) = outcome { announce(set.set, context) }
+    }
+
+    private mutating func followGroups(after action: Command.Action, _ context: MasterContext) {
+        let stripes = context.metadata.tree.stripes
+        switch action {
+        case .createGroup:
+            let new = SetID(rawValue: context.metadata.cluster.lastSet)
+            for column in stripes[new]?.columns ?? [] { announce(column, context) }
+            groups.noteCreation(of: new, now: context.now)
+        case .client(_, _, _, .volume(.moveStripe(let stored))):
+            for old in stripes.groups(replacedBy: stored.group) { groups.noteChange(of: old.key) }
+        case .endGroup(let group):
+            groups.noteChange(of: group)
+            for column in context.metadata.endedColumns {
+                if let state = cluster.sets.remove(column) { repairer.forget(state) }
+                cluster.reviews.watch(column, if: false, isQueued: false)
+                census.remove(column)
+            }
+        default: break
+        }
+    }
+
+    /// Queues the review and the orders of a set that has a new configuration.
+    private mutating func announce(_ set: SetID, _ context: MasterContext) {
+        guard let state = cluster.sets.refresh(set, cluster.servers.disks, context) else { return }
         cluster.reviews.add(state)
         for disk in state.configuration.members {
             if let server = context.disk(disk)?.server { cluster.orders.owe(server) }
@@ -139,9 +166,11 @@ package struct Supervisor: Sendable {
                 "cannot complete the restore: earlier restores have used up the cell's "
                     + "identifiers", isAlarm: true)
         // Completing one of these commands does not trigger a round, even after a failure.
-        case .seed, .event, .volumeStep, .archive, .schedule, .exemption, .date: return
-        case .createSet, .operate, .skipRestore, .absentDisks, .tick, .checkpoint, .fence,
-            .eviction:
+        case .seed, .event, .volumeStep, .archive, .schedule, .coldBarrier, .exemption, .date:
+            return
+        case .changeGroup(let group): groups.finishChange(of: group)
+        case .createSet, .createGroup, .operate, .skipRestore, .absentDisks, .tick, .checkpoint,
+            .fence, .eviction:
             break
         }
         rounds.request()
@@ -227,10 +256,14 @@ package struct Supervisor: Sendable {
             _ = cluster.sets.takeOpenChange()
         case .plan: plan(&context)
         case .readReports: reports.readBacklog(&cluster, &slowDisks, &context)
-        case .poll: review(dueSets(context) + polledSets(context), &context)
+        case .poll:
+            review(dueSets(context) + polledSets(context), &context)
+            if rounds.isPeriodic, context.metadata.tree.hasCodes { groups.poll() }
+            if groups.hasWork { groups.review(cluster, &context) }
         case nil:
             reports.readBacklog(&cluster, &slowDisks, &context)
             review(dueSets(context), &context)
+            if groups.hasWork { groups.review(cluster, &context) }
         }
         if rounds.continuesTurn(isSmallCell: context.isSmallCell) { return (step, false) }
         if cluster.sets.takeOpenChange() { rounds.request() }
@@ -299,6 +332,7 @@ package struct Supervisor: Sendable {
         SetAdoption.skipUsedRestore(cluster, &context)
         AbsentDisks.propose(cluster.servers, &context)
         allocator.openSets(&cluster, &context)
+        if context.metadata.tree.hasCodes { groups.openGroups(cluster, &context) }
         balancer.advance(cluster, &context)
     }
 
@@ -381,6 +415,7 @@ package struct Supervisor: Sendable {
         let isQueued = state.waits != nil && state.fill == nil && !state.isWaiting
         cluster.reviews.watch(state.id, if: dependsOnTime(state, context), isQueued: isQueued)
         census.count(state, context)
+        if state.record.isColumn { groups.noteReview(of: state.id, context) }
     }
 
     /// Whether the set may need action although no report or command changes it.

@@ -98,6 +98,30 @@ package struct VolumeService: Sendable {
         return try list(from: id.rawValue, isOnePage: true).volumes.first { $0.volume.id == id }
     }
 
+    /// Nil if the leader runs an older release.
+    package func coding(of volumes: [VolumeID]) throws(MartletError) -> CodingReport? {
+        var report: CodingReport?
+        for page in volumes.isEmpty ? [[]] : volumes.batches(of: VolumeQuery.page) {
+            do throws(FileError) {
+                guard case .coding(var next) = try fileSystem.ask(.coding(page), cancellation)
+                else {
+                    throw .io
+                }
+                next.volumes = (report?.volumes ?? []) + next.volumes
+                report = next
+            } catch {
+                guard error == .notSupported else { throw MartletError(file: error, "volume list") }
+                return nil
+            }
+        }
+        return report
+    }
+
+    /// The volume's own options. Those of a cell of an older release are empty.
+    package func codingOptions(of volume: VolumeStatus) throws(MartletError) -> CodingOptions {
+        try coding(of: [volume.volume.id])?.volumes.first?.options ?? CodingOptions()
+    }
+
     package func resolve(_ path: RemotePath, followLast: Bool = true) throws(MartletError)
         -> Attributes
     {

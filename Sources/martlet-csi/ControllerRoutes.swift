@@ -48,6 +48,7 @@ extension Routes {
             do {
                 for capability in request.volumeCapabilities { _ = try Capability(capability) }
                 _ = try VolumeRequest.settings(from: request.parameters)
+                _ = try VolumeRequest.coding(from: request.parameters)
             } catch {
                 response.message = "\(error)"
                 return response

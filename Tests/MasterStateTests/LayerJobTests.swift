@@ -87,7 +87,9 @@ extension LayerJob {
     fileprivate var file: InodeID {
         switch self {
         case .merge(let layers, _): layers[0].chunk.inode
-        case .flatten(let file, _): file
+        case .flatten(let file, _), .freeze(let file, _): file
+        case .encode(let layer): layer.inode
+        case .rebuild(let layer, _): layer.chunk.inode
         }
     }
 }

@@ -287,6 +287,7 @@ struct VolumeModel {
             else { return }
             merge(chain.layers, next: nil)
             reached.insert("flatten")
+        case .freeze, .encode, .rebuild: preconditionFailure("the model's volumes have no code")
         case nil: break
         }
     }

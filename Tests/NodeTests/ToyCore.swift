@@ -140,7 +140,7 @@ final class ToyNode: Sendable {
                 return HostedCore(
                     step: { core.turn($0, $1) },
                     validKeys: { ValidKeys(ids: self.validKeys.withLock { $0 }, isCurrent: true) },
-                    hasVolumes: { self.hasVolumes.withLock { $0 } })
+                    requiredFeature: { self.hasVolumes.withLock { $0 } ? .volumes : .basics })
             })
         loop.withLock { $0 = started }
     }

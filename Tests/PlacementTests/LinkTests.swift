@@ -106,7 +106,7 @@ private func cell(
             let set = MovableSet(
                 set: SetID(rawValue: 1), epoch: .none, members: [disk(0)], bytes: mebibytes << 20)
             return AutomaticBalance(
-                view: view, sets: [set], percent: 10, minimum: Limits.balanceBytes)
+                view: view, sets: SetListing([set]), percent: 10, minimum: Limits.balanceBytes)
         }
         let uneven = cell(used: [70, 0])
         let move = ReplicaMove(

@@ -27,6 +27,8 @@ extension ReplicasScenario {
         var alternatesRounds = true
         /// Appended to the host names of chunk servers.
         var domain = ""
+        /// Consecutive chunk servers share a host.
+        var serversPerHost = 1
         var scrub: ScrubConfiguration
         var cleaner: CleanerConfiguration
 
@@ -91,7 +93,8 @@ extension ReplicasScenario {
         let configuration = ChunkServerConfiguration(
             cell: cell, server: id, disk: disk, name: "cs\(number)", rack: "",
             address: PeerAddress(
-                network: "c\(number)" + sizes.domain, socket: "", machine: "host\(number)"),
+                network: "c\(number)" + sizes.domain, socket: "",
+                machine: "host\(number / sizes.serversPerHost)"),
             masters: (1...masters).map { MasterID(rawValue: UInt16($0)) },
             segmentSize: sizes.segment, checkpointInterval: sizes.checkpoint, scrub: sizes.scrub,
             cleaner: sizes.cleaner, index: IndexConfiguration(openGroups: 1, openPages: 2))

@@ -64,6 +64,8 @@ package enum ScenarioName: String, CaseIterable, Sendable {
     case publications
     /// The object store of two S3 gateways beside a mount. The seed selects a story.
     case objects
+    /// Erasure coding: encodings, rebuilds and recoveries. The seed selects a story.
+    case stripes
 }
 
 /// How a run ended.
@@ -142,6 +144,7 @@ package func simulate(
         case .archive: ArchiveScenario(seed: seed, random: &random)
         case .publications: PublicationsScenario(seed: seed, random: &random)
         case .objects: ObjectsScenario(seed: seed, random: &random)
+        case .stripes: StripesScenario(seed: seed, random: &random)
         case .keys where seed % 4 == 0: RightsScenario(withKeys: true, random: &random)
         case .keys: FilesScenario(withKeys: true, random: &random)
         }

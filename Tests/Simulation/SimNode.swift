@@ -129,6 +129,8 @@ package final class SimNode {
     package var crashesAfter: Int?
     package var crashLosesPower = false
     package internal(set) var alarms = 0
+    /// It never starts again.
+    var isDestroyed = false
     /// How long events collect before a step.
     var stepDelay = Interval.zero
     var inbox: [NodeEvent] = []

@@ -2,6 +2,7 @@
 // copies of what is durable on their disks. The simulated world is not affected.
 
 import Base
+import Blocks
 import ChunkServer
 import FileTree
 import Master
@@ -89,20 +90,52 @@ final class StoppedCell {
         return nil
     }
 
-    /// The content of an incompressible file of one chunk. Missing data reads as zeros.
-    func content(of file: Attributes, in state: MasterState) throws -> [UInt8] {
+    /// The content of a file of one chunk. Missing data reads as zeros. A stripe is
+    /// read without the shards at the positions `lost`.
+    func content(of file: Attributes, in state: MasterState, without lost: [Int] = []) throws
+        -> [UInt8]
+    {
         let layers = try state.tree.chain(of: file.inode, index: 0).layers
         let blocks = 0..<(Int(file.size) + Limits.block - 1) / Limits.block
         var content = [UInt8](repeating: 0, count: blocks.count * Limits.block)
         for block in blocks {
-            let found = layers.map { primary(of: $0.set)?.pieces(of: $0, block: block) ?? [] }
+            let found = layers.map { layer in
+                layer.stripe.map { decode(block, of: layer, $0, without: lost) }
+                    ?? primary(of: layer.set)?.pieces(of: layer, block: block) ?? []
+            }
             for piece in found.first(where: { !$0.isEmpty }) ?? [] {
                 let start = block * Limits.block + Int(piece.extent.start)
-                let bytes = piece.extent.payload.prefix(Int(piece.visible))
+                let bytes = try BlockCodec.decode(piece.extent).prefix(Int(piece.visible))
                 content.replaceSubrange(start..<start + bytes.count, with: bytes)
             }
         }
         return Array(content.prefix(Int(file.size)))
+    }
+
+    private func decode(_ block: Int, of layer: ChunkLayer, _ stripe: Stripe, without lost: [Int])
+        -> [Piece]
+    {
+        let (position, row) = stripe.place(of: block)
+        guard layer.visibleBytes(of: block) > 0 else { return [] }
+        let others = stripe.columns.indices.filter { $0 != position }
+        var recovery = ShardRecovery(
+            ShardRead(position: position, rows: row..<row + 1), of: layer.chunk, stripe,
+            manifest: nil, order: ([position] + others).filter { !lost.contains($0) })
+        while case .read(let reads) = recovery.next() {
+            for read in reads {
+                let shard = stripe.shard(read.position)
+                let server = primary(of: shard.set)
+                let pieces = read.rows.flatMap { server?.pieces(of: shard, block: $0) ?? [] }
+                recovery.receive(pieces, count: read.rows.count, for: read)
+            }
+        }
+        guard case .done(let extents) = recovery.next() else { return [] }
+        return layer.clip(
+            extents.map { stored in
+                var extent = stored
+                extent.block = UInt16(block)
+                return Piece(extent: extent, visible: extent.length)
+            })
     }
 
     /// The server with the most records, which has all that were acknowledged.

@@ -195,6 +195,7 @@ extension World {
     /// Starts the process of a node on what its disk has.
     package func start(_ node: SimNode) {
         precondition(!node.isUp)
+        guard !node.isDestroyed else { return }
         node.run += 1
         // Who starts again has been upgraded.
         if node.run > 1 { node.release = Hello.versions.upperBound }

@@ -269,6 +269,16 @@ private func expectNoFailure(
             "overlays", from: 0, count: 24, probes: ["full", "local-fill", "sent-fill"])
     }
 
+    @Test("Encodings and rebuilds change no content, and leave every stripe decodable (E1 to E16)")
+    func stripes() async throws {
+        try await expectNoFailure(
+            "stripes", from: 0, count: 200, batch: 10,
+            probes: [
+                "churn", "lostDisks", "tooManyLost", "rot", "recovery", "drain", "removal",
+                "attempts", "newCode", "fullCell", "given-up",
+            ], rare: ["clone", "during-encoding", "checked-after-deletion", "guest"])
+    }
+
     @Test("A tenant's lost clients, lost replicas and full quota delay no other tenant")
     func tenants() async throws {
         try await expectNoFailure(

@@ -56,7 +56,8 @@ extension Samples {
     private mutating func snapshotListing() -> SnapshotListing {
         var entry = SnapshotEntry(cookie: number(), name: bytes(), attributes: attributes())
         let bounds = LayerBounds(truncation: number(), length: number(), isFrozen: true)
-        entry.top = ChunkLayer(chunk: chunk(), set: name(), bounds: bounds)
+        // The set 0 marks a coded layer.
+        entry.top = ChunkLayer(chunk: chunk(), set: SetID(rawValue: number() | 1), bounds: bounds)
         (entry.target, entry.hasExtendedAttributes) = (bytes(), flag())
         return SnapshotListing(directory: name(), after: number(), entries: [entry], atEnd: flag())
     }

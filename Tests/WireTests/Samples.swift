@@ -301,7 +301,7 @@ extension Samples {
             first: number(), last: number(), isExclusive: flag(), process: number())
     }
     mutating func metadataChanges() -> [Change] {
-        deletedChanges() + publicationChanges() + [
+        deletedChanges() + publicationChanges() + codingChanges() + [
             .create(
                 Creation(
                     parent: name(), name: bytes(), kind: .symlink, mode: number(), umask: number(),
@@ -381,7 +381,7 @@ extension Samples {
     }
     mutating func replies() -> [MetadataReply] {
         outcomes().map(MetadataReply.outcome) + version6Replies() + grantReplies()
-            + deletedReplies() + publicationReplies() + [
+            + deletedReplies() + publicationReplies() + codingReplies() + [
                 .notLeader(flag() ? name() : nil, membership()), .bytes(bytes()),
                 .names(list { $0.bytes() }), .directory(list { $0.entry() }, atEnd: flag()),
                 .sets(list { $0.view() }),

@@ -56,6 +56,7 @@ struct VectorCoding {
             }
             let children = Mirror(reflecting: value).children.filter {
                 !(value is SetConfiguration && $0.label == "isLost")
+                    && !($0.value is ColdBarriers || $0.value as? StripeID == StripeID.none)
             }
             guard children.isEmpty else { return children.flatMap { leaves($0.value) } }
             return value is any BinaryInteger || value is Bool || value is String

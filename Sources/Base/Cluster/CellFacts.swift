@@ -182,6 +182,9 @@ package struct CellEvent: Hashable, Listed {
         case clientCrashed = 52
         /// The cell's date was stepped by `subject` seconds. The name is "back" or "forward".
         case dateCorrected = 53
+        /// So many groups began to replace their column on the server, or have finished that.
+        case shardsRebuilding = 54
+        case shardsRebuilt = 55
 
         /// The log format that introduced this kind.
         package var format: UInt16 {

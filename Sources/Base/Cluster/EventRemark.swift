@@ -37,6 +37,8 @@ extension Volume {
             ("hourly", "\(kept.hourly)"), ("daily", "\(kept.daily)"), ("weekly", "\(kept.weekly)"),
             ("monthly", "\(kept.monthly)"), ("max-age", "\(schedule.maxAgeSeconds)s"),
             ("metadata", supplement.metadataLimit.map(limit)),
+            ("code", coding.code.map { $0?.description ?? "none" }),
+            ("cold-after", coding.coldAfterSeconds.map { "\($0)s" }),
         ]
         return texts.map { ($0, $1 ?? "inherit") }
     }

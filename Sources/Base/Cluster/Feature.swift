@@ -23,7 +23,7 @@ package enum Feature: Sendable {
     // Protocol 8, log format 5.
     case hostFacts, logMarks, lostSets, orphanedChunks, keptIdentities, volumeNotes
     case correctedDates, absentDisks, contentVersions, keyUmasks, directoryConditions
-    case directoryLocks, largeCheckpoints
+    case directoryLocks, largeCheckpoints, coding
 
     /// The log format that this release writes.
     package static let newestFormat: UInt16 = 5
@@ -46,11 +46,14 @@ package enum Feature: Sendable {
         case .concurrentConversions, .successions, .publications, .keyOwners, .fencedGrants: 4
         case .hostFacts, .logMarks, .lostSets, .orphanedChunks, .keptIdentities, .volumeNotes: 5
         case .correctedDates, .absentDisks, .contentVersions, .keyUmasks, .directoryConditions: 5
-        case .directoryLocks, .largeCheckpoints: 5
+        case .directoryLocks, .largeCheckpoints, .coding: 5
         }
     }
 
     @inline(__always) package var version: UInt16 { Self.version(ofFormat: format) }
+
+    /// The name of a feature that raises the minimum protocol version of a cell.
+    package var subject: String { self == .coding ? "erasure codes" : "volumes" }
 
     /// Each protocol version since 3 has come with one log format.
     @inline(__always) package static func version(ofFormat format: UInt16) -> UInt16 { format + 3 }

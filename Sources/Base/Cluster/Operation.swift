@@ -309,6 +309,10 @@ package struct Refusal: Error, Hashable, Listed, CustomStringConvertible {
         case changedChain = 48
         /// Only scheduled snapshots get this cause. Clients get EDQUOT, which all releases know.
         case metadataLimit = 61
+        /// The subject of these two is the raw value of an erasure code.
+        case codeDoesNotFit = 62
+        case stripesNeedServer = 63
+        case hasOwnCode = 64
     }
     package var cause: Cause
     package var subject: UInt64
@@ -395,6 +399,16 @@ package struct Refusal: Error, Hashable, Listed, CustomStringConvertible {
             "the volume has reached its metadata limit: remove snapshots (martlet snapshot "
                 + "remove), purge deleted files (martlet deleted purge), or raise the limit "
                 + "(martlet volume set --metadata)"
+        case .codeDoesNotFit:
+            "the cell has too few hosts or disks for the code \(subject >> 4)+\(subject & 15): "
+                + "choose a narrower code, or add chunk servers"
+        case .stripesNeedServer:
+            "too few hosts or disks would remain for the stripes of the code "
+                + "\(subject >> 4)+\(subject & 15): add a disk first, or change the code "
+                + "(martlet volume set --code)"
+        case .hasOwnCode:
+            "the volume has its own code: run martlet volume set --code inherit, and then martlet "
+                + "volume wait"
         case .changedChain: "the layers of the chunk have changed"
         case .changeOpen where subject == 0:
             "another membership change is in progress: try again later"

@@ -95,6 +95,8 @@ package enum Limits {
     package static let flattenedDepth = 48
     /// The masters refuse snapshots while a live chunk has this many layers.
     package static let refusedDepth = 4_096
+    /// A chunk of up to this length is never encoded.
+    package static let replicatedChunk = 1 << 20
     /// The time that the holders of write leases have to flush before a barrier.
     package static let barrierFlush = Interval.seconds(10)
     /// The longest time for which a barrier withholds write leases.

@@ -40,6 +40,8 @@ package indirect enum Outcome: Hashable, Sendable {
     case superseded(fenceVersion: UInt64)
     /// The inode or its version is not the one that the change names. Nothing changed.
     case unmet
+    /// A layer in its present place, and in the stripe that the worker is to write.
+    case encoding(ChunkLayer, into: ChunkLayer)
 }
 
 /// What a session has to make files with by itself.
@@ -107,6 +109,7 @@ extension Outcome {
         case .cloned(let inodes): writer.put(tag: 21, inodes)
         case .superseded(let version): writer.put(tag: 22, version)
         case .unmet: writer.write(23 as UInt8)
+        case .encoding(let source, let target): writer.put(tag: 24, source, target)
         }
     }
 
@@ -142,6 +145,7 @@ extension Outcome {
         case 21: self = try .cloned(reader.get())
         case 22: self = try .superseded(fenceVersion: reader.get())
         case 23: self = .unmet
+        case 24: self = try .encoding(reader.get(), into: reader.get())
         case let tag: throw .invalid(field: "outcome", value: UInt64(tag))
         }
     }

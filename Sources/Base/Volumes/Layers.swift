@@ -30,8 +30,11 @@ package struct LayerBounds: Hashable, Coded {
 
 package struct ChunkLayer: Hashable, Coded {
     package var chunk: ChunkID
+    /// The replica set, or the group of a coded layer.
     package var set: SetID
     package var bounds: LayerBounds
+    /// Only the last layer of a chain can be coded.
+    package var stripe: Stripe?
 
     package init(chunk: ChunkID, set: SetID, bounds: LayerBounds) {
         (self.chunk, self.set, self.bounds) = (chunk, set, bounds)
@@ -42,6 +45,9 @@ package struct ChunkLayer: Hashable, Coded {
             truncation: truncation, length: UInt32(Limits.chunk), isFrozen: false)
         self.init(chunk: place.chunk, set: place.set, bounds: bounds)
     }
+
+    /// The stored chunks: the layer itself, or its shards.
+    package var parts: [ChunkLayer] { stripe.map { $0.columns.indices.map($0.shard) } ?? [self] }
 
     /// The number of bytes of a block that are within the layer's length.
     package func visibleBytes(of block: Int) -> Int {
@@ -56,9 +62,14 @@ package struct ChunkLayer: Hashable, Coded {
         }
     }
 
-    package func encode(into writer: inout ByteWriter) { writer.put(chunk, set, bounds) }
+    /// The set 0 marks a coded layer. A cell with codes has no peer that would misread it.
+    package func encode(into writer: inout ByteWriter) {
+        guard let stripe else { return writer.put(chunk, set, bounds) }
+        writer.put(chunk, SetID.none, bounds, set, stripe)
+    }
     package init(from reader: inout ByteReader) throws(DecodeError) {
         try self.init(chunk: reader.get(), set: reader.get(), bounds: reader.get())
+        if set == .none { (set, stripe) = try (reader.get(), Stripe(from: &reader)) }
     }
 }
 
@@ -90,17 +101,29 @@ package enum LayerJob: Hashable, Coded {
     case merge([ChunkLayer], next: ChunkID?)
     /// Copies all inherited blocks of a file's chunk into its top layer.
     case flatten(InodeID, index: UInt32)
+    /// Freezes a cold file, of which this chunk can become a stripe.
+    case freeze(InodeID, index: UInt32)
+    /// Stores a frozen layer without a parent as a stripe.
+    case encode(ChunkID)
+    /// Writes the shards that a stripe lacks in the replacement of its group.
+    case rebuild(ChunkLayer, into: ChunkLayer)
 
     package func encode(into writer: inout ByteWriter) {
         switch self {
         case .merge(let layers, let next): writer.put(tag: 1, layers, next)
         case .flatten(let inode, let index): writer.put(tag: 2, inode, index)
+        case .freeze(let inode, let index): writer.put(tag: 3, inode, index)
+        case .encode(let layer): writer.put(tag: 4, layer)
+        case .rebuild(let layer, let target): writer.put(tag: 5, layer, target)
         }
     }
     package init(from reader: inout ByteReader) throws(DecodeError) {
         switch try reader.read(UInt8.self) {
         case 1: self = try .merge(reader.get(), next: reader.get())
         case 2: self = try .flatten(reader.get(), index: reader.get())
+        case 3: self = try .freeze(reader.get(), index: reader.get())
+        case 4: self = try .encode(reader.get())
+        case 5: self = try .rebuild(reader.get(), into: reader.get())
         case let tag: throw .invalid(field: "layer job", value: UInt64(tag))
         }
     }
@@ -114,6 +137,9 @@ package struct LayerBypass: Hashable, Listed {
     package var next: ChunkID?
     /// The last record of the copied blocks, which a backup needs before it may answer (C13).
     package var number: SetNumber
+    /// The stripe that the worker has read for the last skipped layer (E12). `VolumeChange` encodes
+    /// it.
+    package var stripe = StripeID.none
 
     package init(target: ChunkID, skipped: [ChunkID], next: ChunkID?, number: SetNumber) {
         (self.target, self.skipped, self.next, self.number) = (target, skipped, next, number)

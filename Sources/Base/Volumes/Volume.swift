@@ -149,15 +149,18 @@ package struct Volume: Hashable, Coded {
     package var parent: VolumeID
     package var state = State.converting
     package var settings = VolumeSettings()
-    /// The last barrier that took a snapshot or changed the goal.
+    /// The last barrier that took a snapshot, or changed the goal or the code.
     package var barrier = BarrierNumber.none
-    /// The last barrier that changed the goal.
+    /// The last barrier that changed the goal or the code.
     package var goalBarrier = BarrierNumber.none
     /// The times from which the next hourly and the next daily snapshot are due.
     var nextHourly = Timestamp.zero
     var nextDaily = Timestamp.zero
     package var mirror: MirrorState?
     package var supplement = Supplement()
+    /// Log format 5 added these two. The volume's own encoding omits them.
+    package var coding = CodingOptions()
+    package var cold = ColdBarriers()
 
     package init(id: VolumeID, root: InodeID, parent: VolumeID) {
         (self.id, self.root, self.parent) = (id, root, parent)

@@ -59,6 +59,18 @@ package enum VolumeChange: Hashable, Coded {
     case limitMetadata(VolumeID, UInt64?)
     /// Stores the encoded settings of a mirror's source; empty removes them. -> done or refused
     case keepSourceSettings(VolumeID, [UInt8])
+    /// -> done or refused
+    case setCoding(VolumeID, CodingOptions)
+    /// Freezes those chunks of a cold file that can become stripes (E2). -> done or refused
+    case freezeCold(InodeID)
+    /// Opens an attempt to encode a layer. The leader chooses the group. -> encoding or refused
+    case beginEncoding(ChunkID, group: SetID)
+    /// Replaces the layer's copy with the stripe of its open encoding (E11). -> done or refused
+    case finishEncoding(StoredStripe)
+    /// Ends an attempt if it is still open, and deletes its shards. -> done
+    case cancelEncoding(ChunkID, StripeID)
+    /// Moves a stripe to the replacement of its group (E13). -> done or refused
+    case moveStripe(StoredStripe)
 
     /// The most bytes of `keepSourceSettings`.
     package static let settingsBytes = 512 << 10
@@ -75,6 +87,9 @@ package enum VolumeChange: Hashable, Coded {
         case .keepSourceSettings: Feature.volumeNotes.format
         case .limitMetadata: Feature.metadataLimits.format
         case .reapplyGoal: Feature.goalChecks.format
+        case .setCoding, .freezeCold, .beginEncoding, .finishEncoding, .cancelEncoding, .moveStripe:
+            Feature.coding.format
+        case .bypass(let bypass) where bypass.stripe != .none: Feature.coding.format
         default: Feature.volumes.format
         }
     }
@@ -95,7 +110,8 @@ package enum VolumeChange: Hashable, Coded {
         case .thaw(let inode): writer.put(tag: 4, inode)
         case .clone(let items): writer.put(tag: 5, items)
         case .undelete(let key, let parent, let name): writer.put(tag: 6, key, parent, name)
-        case .bypass(let bypass): writer.put(tag: 7, bypass)
+        case .bypass(let bypass) where bypass.stripe == .none: writer.put(tag: 7, bypass)
+        case .bypass(let bypass): writer.put(tag: 39, bypass, bypass.stripe)
         case .create(let directory): writer.put(tag: 8, directory)
         case .configure(let volume, let settings): writer.put(tag: 9, volume, settings)
         case .remove(let volume): writer.put(tag: 10, volume)
@@ -115,6 +131,12 @@ package enum VolumeChange: Hashable, Coded {
         case .limitMetadata(let volume, let bytes): writer.put(tag: 30, volume, bytes)
         case .cloneContent(let source, let target): writer.put(tag: 31, source, target)
         case .keepSourceSettings(let volume, let bytes): writer.put(tag: 32, volume, bytes)
+        case .setCoding(let volume, let options): writer.put(tag: 33, volume, options)
+        case .freezeCold(let inode): writer.put(tag: 34, inode)
+        case .beginEncoding(let layer, let group): writer.put(tag: 35, layer, group)
+        case .finishEncoding(let stored): writer.put(tag: 36, stored)
+        case .cancelEncoding(let layer, let stripe): writer.put(tag: 37, layer, stripe)
+        case .moveStripe(let stored): writer.put(tag: 38, stored)
         }
     }
 
@@ -150,6 +172,17 @@ package enum VolumeChange: Hashable, Coded {
         case 32:
             self = try .keepSourceSettings(
                 reader.get(), Array(reader.readBytes(bound: Self.settingsBytes)))
+        case 33: self = try .setCoding(reader.get(), reader.get())
+        case 34: self = try .freezeCold(reader.get())
+        case 35: self = try .beginEncoding(reader.get(), group: reader.get())
+        case 36: self = try .finishEncoding(reader.get())
+        case 37: self = try .cancelEncoding(reader.get(), reader.get())
+        case 38: self = try .moveStripe(reader.get())
+        case 39:
+            var bypass: LayerBypass = try reader.get()
+            bypass.stripe = try reader.get()
+            guard bypass.stripe != .none else { throw .invalid(field: "stripe", value: 0) }
+            self = .bypass(bypass)
         case let tag: throw .invalid(field: "volume change", value: UInt64(tag))
         }
     }

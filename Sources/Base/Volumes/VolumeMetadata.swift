@@ -29,6 +29,8 @@ package struct VolumeMetadata: Hashable, Listed {
         package static let inode: UInt64 = 170
         /// A further hard link, or an extended attribute without its name and value.
         package static let entry: UInt64 = 64
+        /// A frozen chunk with its reference and its stripe.
+        package static let stripe: UInt64 = 176
         package static let chunk: UInt64 = 24
         package static let historyRow: UInt64 = 200
         /// Excludes the inode that the row keeps.

@@ -47,7 +47,7 @@ package enum ContentSource: Hashable, Sendable, CustomStringConvertible {
 }
 
 package struct VolumeRequest: Sendable {
-    private static let parameterNames = ["goal", "files", "keepDeleted"]
+    private static let parameterNames = ["goal", "files", "keepDeleted", "code", "coldAfter"]
     /// The driver's own directories count against the quota on files.
     private static let minimumFiles: UInt64 = 10
 
@@ -56,13 +56,14 @@ package struct VolumeRequest: Sendable {
     let source: ContentSource?
     /// All settings except the quota on bytes.
     package let settings: VolumeSettings
+    package let coding: CodingOptions
 
     package init(
         name: String, capacity: CapacityRange, parameters: [String: String] = [:],
         source: ContentSource? = nil
     ) throws {
         (id, self.capacity, self.source) = (try ObjectID(forName: name), capacity, source)
-        settings = try Self.settings(from: parameters)
+        (settings, coding) = try (Self.settings(from: parameters), Self.coding(from: parameters))
         guard source != .volume(id) else {
             throw DriverError(.invalidArgument, "the volume \(id) cannot be its own source")
         }
@@ -76,6 +77,20 @@ package struct VolumeRequest: Sendable {
             + "files=\(files == .max ? "none" : "\(files)") "
             + "keepDeleted=\(settings.keepDeletedSeconds ?? 0) "
             + "source=\(source?.description ?? "none")"
+            + (coding.code.map { " code=\($0?.description ?? "none")" } ?? "")
+            + (coding.coldAfterSeconds.map { " coldAfter=\($0)" } ?? "")
+    }
+
+    package static func coding(from parameters: [String: String]) throws -> CodingOptions {
+        var options = CodingOptions()
+        do throws(MartletError) {
+            try options.apply(
+                code: parameters["code"], coldAfter: parameters["coldAfter"],
+                names: ("the parameter code", "the parameter coldAfter"))
+        } catch {
+            throw DriverError(error)
+        }
+        return options
     }
 
     package static func settings(from parameters: [String: String]) throws -> VolumeSettings {

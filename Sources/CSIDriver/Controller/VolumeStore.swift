@@ -130,11 +130,23 @@ struct VolumeStore {
     }
 
     /// Makes the directory a volume with these settings.
-    func convert(_ directory: VolumeDirectory, _ settings: VolumeSettings) throws {
+    func convert(_ directory: VolumeDirectory, _ settings: VolumeSettings, _ coding: CodingOptions)
+        throws
+    {
         if try status(of: directory)?.volume.state != .active {
             try finish(VolumeConversion(creating: directory.path, service, as: .process), directory)
         }
-        try configure(try service.volume(at: directory.path)) { $0 = settings }
+        let status = try service.volume(at: directory.path)
+        try configure(status) { $0 = settings }
+        if coding != CodingOptions() { try setCoding(coding, of: status) }
+    }
+
+    func setCoding(_ options: CodingOptions, of status: VolumeStatus) throws {
+        guard try service.codingOptions(of: status) != options else { return }
+        if let code = options.ownCode, let cell = try service.coding(of: []) {
+            _ = try CodeChoice(code, in: cell)
+        }
+        try service.perform(.setCoding(status.volume.id, options), status.path.name)
     }
 
     func configure(_ status: VolumeStatus, _ change: (inout VolumeSettings) -> Void) throws {

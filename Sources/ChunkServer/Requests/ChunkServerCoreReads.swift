@@ -5,6 +5,7 @@
 //  any copy               if the request allows it: what is committed there, when that is all
 //                         that the client can know of (close-to-open); so too a primary whose
 //                         backups no longer answer
+//  any copy of a shard    whatever it has, because a shard never changes (E7)
 //  others                 no one; the client goes elsewhere or waits
 //
 // Invariants:
@@ -25,6 +26,11 @@ struct ReadUnderWay: Sendable {
     var epoch: Epoch?
     /// Every record up to this takes part.
     var through: RecordNumber
+}
+
+extension ReadRequest {
+    /// A shard's block map is excepted, because a worker needs the committed one.
+    fileprivate var readsShard: Bool { chunk.isShard && count > 0 }
 }
 
 extension ChunkServerCore {
@@ -91,6 +97,12 @@ extension ChunkServerCore {
         let seen = store.truncation(context.set, request.chunk)
         if context.truncation < seen { return refuse(asker, .outdated, index) }
         if isLost(request.chunk, context, index) { return refuse(asker, .damaged, index) }
+        if request.readsShard {
+            return readDisk(
+                ReadUnderWay(
+                    asker: asker, request: request, set: index, epoch: nil,
+                    through: store.lastPrepared(context.set)))
+        }
         let lacksCut = context.cuts.contains { $0.truncation > seen }
         let (epoch, committed, hasLease) = sets[index].readState(now: now)
         if sets[index].isServing, context.epoch == epoch {
@@ -225,7 +237,7 @@ extension ChunkServerCore {
                 return refuse(read.asker, .notServing, read.set)
             }
             guard state.hasLease else { return awaitLease(read.asker, read.request, read.set) }
-        } else {
+        } else if !read.request.readsShard {
             let first = read.request.backupFrom ?? .none
             guard mayServeReads(read.set, from: first) else {
                 return refuse(read.asker, .notServing, read.set)

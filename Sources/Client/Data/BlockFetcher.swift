@@ -164,18 +164,31 @@ package final class BlockFetcher: Sendable {
 
     private func start(_ fetch: Fetch, _ read: BlockRead, of node: OpenInode, isUrgent: Bool = true)
     {
+        if let stripe = read.stripe {
+            let location = source.stripes.disk(of: read.block, in: stripe)
+            if let location { node.state.withLock { $0.reads.sent(fetch.id, to: location.disk) } }
+            return source.stripes.start(
+                read, stripe, at: location, pages: fetch.pages, in: node.session
+            ) { self.finish(fetch, of: node, $0) }
+        }
         guard var request = source.request(for: read, in: node.session),
             let view = routes.view(of: read.set),
             let (location, number) = selector.replica(of: view, for: node)
         else { return fail(fetch.id, of: node) }
         node.state.withLock { $0.reads.sent(fetch.id, to: location.disk) }
         if let number { request.backupFrom = number }
-        source.start(request, pages: fetch.pages, at: location, isUrgent: isUrgent) {
-            switch $0 {
-            case .failure(.overloaded): self.fail(fetch.id, of: node)
-            case .failure: self.wake(node.state.withLock { $0.reads.abandonDisk(of: fetch.id) })
-            case .success(let replies): self.receive(replies, fetch, of: node)
-            }
+        source.sender.start(request, pages: fetch.pages, at: location, isUrgent: isUrgent) {
+            self.finish(fetch, of: node, $0)
+        }
+    }
+
+    private func finish(
+        _ fetch: Fetch, of node: OpenInode, _ result: Result<[ReadReply], TransportError>
+    ) {
+        switch result {
+        case .failure(.overloaded): fail(fetch.id, of: node)
+        case .failure: wake(node.state.withLock { $0.reads.abandonDisk(of: fetch.id) })
+        case .success(let replies): receive(replies, fetch, of: node)
         }
     }
 

@@ -2,9 +2,11 @@
 //
 //   call      replicas                                   callers
 //   read      each in turn, until one returns the data   ReplicaReader, LayerRequests
-//   start     one, without waiting                       BlockFetcher
+//   sender    one, without waiting                       BlockFetcher
 //   confirm   the primary and then one backup            ReplicaSelector
 //   request   none; a chunk server makes the read        BlockFiller, ChunkCopier
+//
+// `StripeReader` takes the reads of coded layers.
 //
 // Invariant: a request names a record number that covers every write before `BlockRead.heardAt`, or
 // none. Without a number, only a primary that holds its lease answers (C11, C13).
@@ -12,7 +14,7 @@
 package import Base
 import ClientMetadata
 package import ClientPure
-package import ClientSessions
+import ClientSessions
 import Platform
 import Transport
 import Wire
@@ -28,6 +30,7 @@ package struct BlockRead {
     let count: Int
     /// The replica must have all writes that had completed by this time.
     let heardAt: Instant
+    let stripe: Stripe?
 }
 
 extension BlockRead {
@@ -36,7 +39,17 @@ extension BlockRead {
         self.init(
             set: layer.set, chunk: layer.chunk, truncation: layer.bounds.truncation,
             cuts: layer.bounds.isFrozen ? [] : cuts, block: block, count: count,
-            heardAt: BootClock.now())
+            heardAt: BootClock.now(), stripe: layer.stripe)
+    }
+
+    /// The replica sets that can serve the read.
+    var sets: [SetID] { stripe?.columns ?? [set] }
+
+    var codedLayer: ChunkLayer? {
+        let bounds = LayerBounds(truncation: 0, length: UInt32(Limits.chunk), isFrozen: true)
+        var layer = ChunkLayer(chunk: chunk, set: set, bounds: bounds)
+        layer.stripe = stripe
+        return stripe == nil ? nil : layer
     }
 }
 
@@ -54,17 +67,21 @@ package final class BlockSource: Sendable {
     /// The shortest time that a live server gets for a read. It covers a hard disk's first reply,
     /// for which there is no measurement yet.
     private static let replyTimeout = Interval.milliseconds(1_500)
-    /// `start` leaves a silent server sooner than the `read` that follows its failure.
+    /// A fetch leaves a silent server sooner than the `read` that follows its failure.
     package static let fetchTimeouts = RequestTimeouts(
         silence: .milliseconds(500), reply: replyTimeout, includesConnect: true)
-    private static let timeouts = RequestTimeouts(silence: .seconds(1), reply: replyTimeout)
+    static let timeouts = RequestTimeouts(silence: .seconds(1), reply: replyTimeout)
 
     private let metadata: MetadataClient
     private let routes: SetRoutes
     private let pool: ConnectionPool
+    let sender: ReadSender
+    package let stripes: StripeReader
 
     init(metadata: MetadataClient, routes: SetRoutes, pool: ConnectionPool) {
         (self.metadata, self.routes, self.pool) = (metadata, routes, pool)
+        sender = ReadSender(routes: routes, pool: pool)
+        stripes = StripeReader(metadata: metadata, sender: sender)
     }
 
     // MARK: Requests
@@ -100,6 +117,23 @@ package final class BlockSource: Sendable {
     func read<Content>(
         _ reads: [BlockRead], from replica: DiskLocation? = nil, in session: ClientSession,
         _ deadline: Deadline, decode: (Int, [ReadReply]) -> Content?
+    ) throws(FileError) -> [BlockAnswer<Content>] {
+        let coded = reads.indices.filter { reads[$0].stripe != nil }
+        if coded.isEmpty { return try ask(reads, from: replica, in: session, deadline, decode) }
+        let plain = reads.indices.filter { reads[$0].stripe == nil }
+        let found =
+            try stripes.read(coded.map { reads[$0] }, in: session, deadline) {
+                decode(coded[$0], $1)
+            }
+            + ask(plain.map { reads[$0] }, from: replica, in: session, deadline) {
+                decode(plain[$0], $1)
+            }
+        return zip(coded + plain, found).sorted { $0.0 < $1.0 }.map(\.1)
+    }
+
+    private func ask<Content>(
+        _ reads: [BlockRead], from replica: DiskLocation?, in session: ClientSession,
+        _ deadline: Deadline, _ decode: (Int, [ReadReply]) -> Content?
     ) throws(FileError) -> [BlockAnswer<Content>] {
         if replica == nil { prepareBackups(for: reads, deadline) }
         let views = reads.map { routes.view(of: $0.set) }
@@ -156,7 +190,7 @@ package final class BlockSource: Sendable {
         _ frames: [Frame], from disk: DiskID, _ read: BlockRead, _ session: ClientSession,
         decode: ([ReadReply]) -> Content?
     ) -> BlockAnswer<Content> {
-        let replies = Self.decode(frames)
+        let replies = ReadSender.decode(frames)
         let status = replies.last?.status
         session.apply(status, to: [read.chunk])
         let answer: BlockAnswer<Content> =
@@ -172,57 +206,22 @@ package final class BlockSource: Sendable {
         return answer
     }
 
-    /// Returns no replies if one frame is malformed.
-    private static func decode(_ frames: [Frame]) -> [ReadReply] {
-        let replies = frames.compactMap { try? ReadReply($0) }
-        return replies.count == frames.count ? replies : []
-    }
-
     /// Asks the primary whether an operator has given up a block that no replica can read.
-    package func isGivenUp(_ read: BlockRead, in session: ClientSession, _ deadline: Deadline)
+    func isGivenUp(_ read: BlockRead, in session: ClientSession, _ deadline: Deadline)
         throws(FileError) -> Bool
     {
+        guard read.stripe == nil else { return try stripes.isGivenUp(read, in: session, deadline) }
         guard let primary = routes.view(of: read.set).flatMap(SetRoutes.primary),
             var request = request(for: read, in: session)
         else { return false }
         request.backupFrom = nil
         let call = ReplicaCall(request.frame(), to: primary)
-        let reply = Self.decode(try pool.call([call], for: .reading, Self.timeouts, deadline)[0])
-            .last
+        let frames = try pool.call([call], for: .reading, Self.timeouts, deadline)[0]
+        let reply = ReadSender.decode(frames).last
         return reply?.status == .damaged && reply?.pieces.first?.extent.codec == .lost
     }
 
     // MARK: Reads that do not wait
-
-    /// Sends a request to one replica. With `pages`, the replica may omit the rest of the block.
-    /// Unless the request `isUrgent`, it leaves with the next one to that server. `completion` runs
-    /// on any thread.
-    func start(
-        _ request: ReadRequest, pages: Range<Int>? = nil, at replica: DiskLocation,
-        isUrgent: Bool = true,
-        completion: @escaping @Sendable (Result<[ReadReply], TransportError>) -> Void
-    ) {
-        let partial = pages.map { PageRequest(read: request, pages: $0).frame() }
-        let whole = ConnectionPool.Fallback(version: Feature.pageReads.version) { request.frame() }
-        let received = Monitor<[Frame]>([])
-        pool.start(
-            partial ?? whole.frame(), to: replica, for: .reading, Self.fetchTimeouts,
-            isMeasured: request.count > 0, fallback: partial == nil ? nil : whole,
-            isUrgent: isUrgent
-        ) { result in
-            switch result {
-            case .failure(let error):
-                if error == .timedOut, request.count > 0 { self.routes.suspect(replica.disk, true) }
-                completion(.failure(error))
-            case .success(let frame):
-                let frames = received.withLock { frames in
-                    frames.append(frame)
-                    return frames
-                }
-                if ReadReply.isLast(frame) { completion(.success(Self.decode(frames))) }
-            }
-        }
-    }
 
     /// Calls `completion` with the primary's last committed record if the backup has it too. Both
     /// servers answer `query`, which requests no block, from their index.
@@ -244,7 +243,7 @@ package final class BlockSource: Sendable {
     ) {
         var query = query
         query.backupFrom = number
-        start(query, at: replica) { result in
+        sender.start(query, at: replica) { result in
             let reply = try? result.get().last
             completion(reply?.status == .done ? reply?.number : nil)
         }

@@ -102,7 +102,7 @@ package struct InodeState {
             set: place.set, chunk: place.chunk,
             truncation: place.bounds?.truncation ?? map.truncation,
             cuts: place.bounds == nil ? map.cuts(of: first.chunk) : [], block: first.blockInChunk,
-            count: count, heardAt: validity.heardAt)
+            count: count, heardAt: validity.heardAt, stripe: place.stripe)
     }
     /// A read restarts if this number changes, because it may have used an outdated layout.
     var contentVersion: Int { validity.changes + Int(map.truncation) }
@@ -135,7 +135,12 @@ package struct InodeState {
         map.forgetChain(of: chunk)
         reads.poisonAll()
     }
-    package mutating func relabel(_ new: VolumeLabel) { label = new }
+    /// A removed volume may have frozen the file under a barrier that no lease names, so the label
+    /// comes with a layout that is at least as recent (E3).
+    package mutating func relabel(_ new: VolumeLabel, _ file: Attributes, _ layout: Layout) {
+        label = new
+        if layout.truncation > map.truncation { adoptThaw(file, layout) }
+    }
 
     /// Applies the reply to a thaw. A thaw changes no content, so the caches stay valid.
     mutating func adoptThaw(_ new: Attributes, _ layout: Layout) {

@@ -36,7 +36,7 @@ struct LayerRequests: Sendable {
             var retry = RetryPolicy(deadline: nil)
             for round in 0..<Self.readRounds where !pending.isEmpty {
                 let sent = exchange(&pending, with: [])
-                let sets = sent.map { reads[$0].set }
+                let sets = sent.flatMap { reads[$0].sets }
                 try prepare(round, sets, since: since, &retry, deadline)
                 guard sets.allSatisfy({ routes.view(of: $0)?.locations.isEmpty == false }) else {
                     return nil

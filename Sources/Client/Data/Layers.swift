@@ -184,6 +184,44 @@ package final class Layers: Sendable {
         }?.map { $0 ?? .damaged }
     }
 
+    /// Reads blocks that a layer has, each as one verified extent with its writer's checksums. A
+    /// block that is given up is returned as lost. Errors: io (a block is damaged).
+    package func extents(_ blocks: [Int], of layer: ChunkLayer, _ deadline: Deadline)
+        throws(FileError) -> [Extent]?
+    {
+        let reads = blocks.map { BlockRead(layer, block: UInt16($0), count: 1) }
+        let found = try requests.read(reads, deadline) { _, replies -> [Extent]? in
+            let pieces = layer.clip(replies.flatMap(\.pieces))
+            guard let only = pieces.first else { return [] }
+            if pieces.count == 1, only.visible == only.extent.length {
+                return BlockCodec.isIntact(only.extent) ? [only.extent] : nil
+            }
+            return try? [BlockFold.fold(pieces.map { ($0.extent, Int($0.visible)) })]
+        }
+        guard let found else { return nil }
+        var extents: [Extent] = []
+        for (block, result) in zip(blocks, found) {
+            if let result {
+                extents += result
+            } else {
+                extents.append(try loss(of: UInt16(block), in: layer, deadline))
+            }
+        }
+        return extents.count == blocks.count ? extents : nil
+    }
+
+    /// The extent that stands for a damaged block. Errors: io (no operator has given it up).
+    package func loss(of block: UInt16, in layer: ChunkLayer, _ deadline: Deadline)
+        throws(FileError) -> Extent
+    {
+        let (read, session) = (
+            BlockRead(layer, block: block, count: 1), try metadata.masters.session(deadline)
+        )
+        guard try requests.source.isGivenUp(read, in: session, deadline) else { throw .io }
+        let length = UInt32(layer.visibleBytes(of: Int(block)))
+        return Extent(lost: layer.chunk, block: block, start: 0, length: length)
+    }
+
     /// Returns nil if a checksum is wrong.
     private static func assemble(_ block: UInt16, of layer: ChunkLayer, _ replies: [ReadReply])
         -> LayerBlock?

@@ -32,6 +32,10 @@ package struct BlockCopies: Hashable, Sendable {
     package var copies: [Copy]
     /// The bytes of the block, if any replica returned them.
     package var length = 0
+    /// The copies are a data shard and its parity shards, and `set` is their group.
+    package var isCoded = false
+    /// The block is coded, and can be neither read nor decoded.
+    package var isLost = false
 
     /// Whether all replicas are intact and identical (C18).
     package var areAlike: Bool {
@@ -92,13 +96,9 @@ package struct ReplicaReader: Sendable {
             case .fenced, .unavailable: break
             }
             let before = route(to: block, at: place, node)
-            if let view = before.view {
-                waits.note(
-                    "a read from set \(place.set)", since: since,
-                    for: view.locations.map(\.address.logText).joined(separator: ", "),
-                    "no replica can answer")
-            }
-            routes.refresh([place.set], within: Self.routeTimeout, deadline)
+            noteWait(for: place, since: since)
+            routes.refresh(
+                place.stripe?.columns ?? [place.set], within: Self.routeTimeout, deadline)
             guard before == route(to: block, at: place, node) else { continue }
             // The set of a merged layer may no longer exist. This comes last, because a new chain
             // outdates the record number that lets a backup answer.
@@ -106,6 +106,17 @@ package struct ReplicaReader: Sendable {
             guard let pause = retry.next(now: BootClock.now()) else { throw .timedOut }
             try deadline.pause(pause.jittered)
         }
+    }
+
+    private func noteWait(for place: BlockPlace, since: Instant) {
+        let isCoded = place.stripe != nil
+        let disks = (place.stripe?.columns ?? [place.set]).compactMap(routes.view)
+            .flatMap(\.locations).filter { !isCoded || !routes.isHealthy($0) }
+        guard !disks.isEmpty else { return }
+        waits.note(
+            "a read from \(isCoded ? "group" : "set") \(place.set)", since: since,
+            for: disks.map(\.address.logText).joined(separator: ", "),
+            isCoded ? "too few shards are available" : "no replica can answer")
     }
 
     private func route(to block: FileBlock, at place: BlockPlace, _ node: OpenInode)
@@ -197,15 +208,24 @@ package struct ReplicaReader: Sendable {
                 let surveyed = try layers.survey(chain, of: node.inode, index: chunk, deadline)
                 return surveyed.sources.map { $0?.stored ?? 0 }
             }
-            guard case .at = top else { return nil }
+            guard case .at(let place) = top else { return nil }
             let found: [UInt32]? = try retrying(first, of: node, deadline) {
                 (place) throws(FileError) in
                 try ask(first, count: 0, at: place, node, deadline) {
                     $0.last.flatMap(BlockMap.init)?.stored
                 }
             }
+            guard let found else { continue }
+            // The chunk may have been frozen and deleted, so only the masters confirm that it is
+            // empty (V5).
+            if !found.contains(where: { $0 > 0 }) {
+                try files.learnLayout(of: node, first: chunk, count: 1, deadline)
+            }
             // The map of one layer is not that of a file that has become layered.
-            if let found, !node.state.withLock({ $0.map.isLayered }) { return found }
+            let isCurrent = node.state.withLock {
+                !$0.map.isLayered && $0.map.place(of: chunk) == .at(place)
+            }
+            if isCurrent { return found }
         }
     }
 
@@ -227,6 +247,13 @@ package struct ReplicaReader: Sendable {
             if attempt > 0 { try deadline.pause(Limits.replicaRetry) }
             guard case .at(let place) = try files.source(of: block, in: node, deadline) else {
                 return nil
+            }
+            if place.stripe != nil {
+                last = try shards(of: block, at: place, node, deadline) ?? last
+                if let last, !last.copies.contains(where: { $0.content == .unavailable }) {
+                    return last
+                }
+                continue
             }
             // Backups refuse a request without a current record number (C13).
             let known = route(to: block, at: place, node)
@@ -253,5 +280,31 @@ package struct ReplicaReader: Sendable {
             last = found
         }
         return last
+    }
+
+    /// Compares a block of a stripe, and the parity that covers it, with the manifest. Returns nil
+    /// if the stripe has moved.
+    private func shards(
+        of block: FileBlock, at place: BlockPlace, _ node: OpenInode, _ deadline: Deadline
+    ) throws(FileError) -> BlockCopies? {
+        let read = node.state.withLock { $0.read(of: block, count: 1, at: place) }
+        let answer = try content(of: block, at: place, node, deadline)
+        guard let shards = try source.stripes.check(read, in: node.session, deadline) else {
+            forgetChain(at: place, block, of: node)
+            return nil
+        }
+        var found = BlockCopies(offset: block.offset, set: place.set, copies: [])
+        var sound = CopyContent.sound(Checksum(of: []))
+        if case .content(let bytes) = answer {
+            (found.length, sound) = (bytes.count, .sound(Checksum(of: bytes)))
+        }
+        if case .damaged = answer { found.isLost = true }
+        found.copies = shards.map { disk, fault in
+            BlockCopies.Copy(
+                disk: disk,
+                content: fault.map { $0 == .unavailable ? .unavailable : .damaged } ?? sound)
+        }
+        found.isCoded = true
+        return found
     }
 }

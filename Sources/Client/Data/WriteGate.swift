@@ -172,8 +172,10 @@ package final class WriteGate: Sendable {
         let epoch = grants.epoch
         let file = try metadata.ask(.attributes(node.inode), deadline)
         let volume = isRemoved && file.volume == old.volume ? .none : file.volume
-        node.state.withLock {
-            if $0.label == old { $0.relabel(VolumeLabel(volume: volume, epoch: epoch)) }
+        let layout = try metadata.ask(.layout(node.inode, first: 0, count: 1), deadline)
+        node.state.update {
+            guard $0.label == old else { return }
+            $0.relabel(VolumeLabel(volume: volume, epoch: epoch), file, layout)
         }
     }
 

@@ -136,7 +136,8 @@ extension FileSystem {
         let (shown, isCounted) = node.change { state -> (Attributes, Bool) in
             // A reader may have its label from a cached directory that predates the volume (V27).
             if options.write, !state.isWritable, !state.writes.isWriting {
-                state.relabel(VolumeLabel(volume: attributes.volume, epoch: version.epoch))
+                let label = VolumeLabel(volume: attributes.volume, epoch: version.epoch)
+                state.relabel(label, attributes, version.layout)
             }
             state.handles.countWriter(options, by: 1)
             guard case .leader(let lacksCapability) = counter else {

@@ -17,6 +17,7 @@ package enum MetadataItem: UInt8, Comparable {
     case concurrentConversion, conversionVisit, linkConflict
     case predecessor
     case volumeNotes, calendar, absentDisk, elections, archiveChunk
+    case volumeCoding, codingSettings, layerStamp, stripeGroup, stripe, encoding
 
     package static func < (left: Self, right: Self) -> Bool { left.rawValue < right.rawValue }
 }

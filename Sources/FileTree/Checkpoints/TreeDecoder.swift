@@ -107,7 +107,12 @@ package struct TreeDecoder: Sendable {
             }
         }
         guard tree.finishVolumes() else { throw Self.wrong("references to frozen chunks") }
-        for chunk in tree.layers.frozen { chunks[chunk.set, default: 0] += 1 }
+        for chunk in tree.layers.frozen where chunk.stripe == .none {
+            chunks[chunk.set, default: 0] += 1
+        }
+        for group in tree.stripes.groups {
+            for column in group.columns { chunks[column, default: 0] += group.shardsPerColumn }
+        }
         tree.countFootprints()
         return tree
     }

@@ -124,6 +124,13 @@ extension FileTree {
             }
         }
         for notes in volumes.notes { sum.add(notes.encode) }
+        writer = MetadataWriter(from: .volumeCoding)
+        while writer.stage != nil {
+            encoder.encodeNext(of: self, into: &writer)
+            guard writer.count > 0 else { continue }
+            let item = writer.takeBlock(writer.count)
+            sum.add { $0.append(item) }
+        }
     }
 
     private func addInode(_ slot: Int, to sum: inout DigestSum) {

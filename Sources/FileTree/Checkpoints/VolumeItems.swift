@@ -53,6 +53,19 @@ struct VolumeItemEncoder: Sendable {
                 { $0.put($1.key, $1.snapshot.supplement) })
         case .volumeNotes: writer.walk(tree.volumes.notes) { $0.put($1) }
         case .claim: writer.walk(tree.volumes.claims.entries) { $0.put($1) }
+        case .volumeCoding:
+            writer.walk(
+                tree.volumes.entries,
+                where: { $0.volume.coding != .init() || $0.volume.cold != .init() },
+                { $0.put($1.key, $1.volume.coding, $1.volume.cold) })
+        case .codingSettings: writer.writeOnce(tree.stripes.settings) { $0.put($1) }
+        case .layerStamp:
+            guard tree.hasCodes else { return writer.leave(.encoding) }
+            writer.walk(
+                tree.layers.frozen, where: { $0.stamp != .none }, { $0.put($1.key, $1.stamp) })
+        case .stripeGroup: writer.walk(tree.stripes.groups) { $0.put($1) }
+        case .stripe: writer.walk(tree.stripes.entries) { $0.put($1) }
+        case .encoding: writer.walk(tree.stripes.encodings) { $0.put($1) }
         case .head, .inode, .directory, .name, .target, .attributes, .place, .cuts, .session,
             .reply, .holding, .server, .disk, .set, .operations, .released, .drop, .load,
             .loadedSet, .lock, .reservation, .settings, .facts, .event, .key, .restrictedSession,
@@ -95,7 +108,7 @@ extension FileTree {
             let entry: SnapshotTable.Entry = try reader.get()
             return entry.key <= counters.barrier && snapshots.append(entry)
         case .inodeRow, .nameRow, .contentRow: return try readRow(item, &reader)
-        case .frozenChunk: return layers.restore(try reader.get())
+        case .frozenChunk: return layers.restore(try FrozenChunk(from: &reader))
         case .reference: return layers.add(try reader.get())
         case .deletedName:
             let row: DeletedRow = try reader.get()
@@ -119,12 +132,42 @@ extension FileTree {
             let notes: VolumeNotes = try reader.get()
             return volumes[notes.key] != nil && volumes.notes.append(notes)
         case .claim: volumes.claims.insert(try reader.get())
+        case .volumeCoding, .codingSettings, .layerStamp, .stripeGroup, .stripe, .encoding:
+            return try readCoding(item, &reader)
         case .head, .inode, .directory, .name, .target, .attributes, .place, .cuts, .session,
             .reply, .holding, .server, .disk, .set, .operations, .released, .drop, .load,
             .loadedSet, .lock, .reservation, .settings, .facts, .event, .key, .restrictedSession,
             .policy, .expiredKey, .planThreshold, .archive, .pinnedLayer, .predecessor,
             .discardedSet, .calendar, .absentDisk, .elections, .archiveChunk:
             return false
+        }
+        return true
+    }
+
+    private mutating func readCoding(_ item: MetadataItem, _ reader: inout ByteReader)
+        throws(DecodeError) -> Bool
+    {
+        guard item == .volumeCoding || hasCodes == (item != .codingSettings) else { return false }
+        switch item {
+        case .volumeCoding:
+            let (id, options): (VolumeID, CodingOptions) = try (reader.get(), reader.get())
+            let cold: ColdBarriers = try reader.get()
+            volumes.update(id) { ($0.coding, $0.cold) = (options, cold) }
+            return volumes[id] != nil && options.isValid
+        case .codingSettings: layers.stripes.settings = try StripeTable.Settings(from: &reader)
+        case .layerStamp:
+            let id: ChunkID = try reader.get()
+            return layers.restore(try reader.get(), of: id)
+        case .stripeGroup:
+            let group: StripeGroup = try reader.get()
+            guard group.key > stripes.groups.last?.key ?? .none else { return false }
+            layers.stripes.add(group)
+        case .stripe: return layers.restore(try StripeEntry(from: &reader))
+        default:
+            let encoding: OpenEncoding = try reader.get()
+            guard layers.frozen.contains(encoding.key), !stripes.encodings.contains(encoding.key)
+            else { return false }
+            layers.stripes.add(encoding)
         }
         return true
     }

@@ -124,7 +124,11 @@ extension FileTree {
         let bounds = LayerBounds(
             truncation: chunk.truncation, length: length, isFrozen: true,
             mustExist: chunk.isWritten && chunk.key.version < firstTruncation)
-        return ChunkLayer(chunk: chunk.key, set: chunk.set, bounds: bounds)
+        var layer = ChunkLayer(chunk: chunk.key, set: chunk.set, bounds: bounds)
+        if chunk.stripe != .none {
+            layer.stripe = stripe(chunk.stripe, length: chunk.length, in: chunk.set)
+        }
+        return layer
     }
 
     /// All layers of a chunk of a live or historical file (V5). Throws stale.

@@ -67,6 +67,7 @@ extension FileTree {
         let (owner, from) = (newestSnapshot(of: slot), history[slot].content)
         if isThawDue(file) { freeze(slot) }
         history[slot].content = through
+        noteWarm(slot)
         guard owner > from else { return }
         preserve(slot)
         let key = RowKey(file, RowKey.content, through)
@@ -79,11 +80,13 @@ extension FileTree {
 
     /// Freezes the writable chunks. The higher truncation number gives their successors new
     /// identifiers, and makes readers fetch the layout again.
-    mutating func freeze(_ slot: Int) {
-        let record = inodes[slot]
-        let own = chunks.takeChunks(of: inodes.id(slot), &inodes[slot], from: 0)
+    mutating func freeze(_ slot: Int, only wanted: [LayoutChunk]? = nil) {
+        let (record, file) = (inodes[slot], inodes.id(slot))
+        let own = wanted ?? chunks.layout(of: file, record, first: 0, count: .max).chunks
+        chunks.remove(own, of: file, &inodes[slot])
         for place in own {
-            let chunk = record.freezing(place)
+            var chunk = record.freezing(place)
+            if hasCodes { chunk.stamp = history[slot].content }
             if chunk.length > 0 { layers.freeze(chunk) } else { chunks.release(place) }
         }
         if !own.isEmpty { inodes[slot].truncation &+= 1 }

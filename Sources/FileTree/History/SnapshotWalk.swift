@@ -48,7 +48,8 @@ extension SnapshotView {
             guard let child = version(name.inode) else { continue }
             var entry = SnapshotEntry(
                 cookie: name.cookie, name: name.name, attributes: attributes(child))
-            entry.top = layers(of: child, 0).first
+            // The shards of a stripe need the locations and permits of a chain query.
+            entry.top = layers(of: child, 0).first.flatMap { $0.stripe == nil ? $0 : nil }
             entry.target = child.target
             entry.hasExtendedAttributes = !child.extended.isEmpty
             room -= entry.weight

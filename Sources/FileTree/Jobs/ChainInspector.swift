@@ -1,4 +1,4 @@
-// Decides which jobs one chain of layers needs (V6, V12).
+// Decides which jobs one chain of layers needs (V6, V12, E4).
 
 package import Base
 
@@ -11,7 +11,9 @@ struct ChainWork {
     var sets: [SetID] = []
     /// The visible length of the chunk, which bounds what a job copies.
     var length: UInt32 = 0
-    /// The chunk is not stored at the goal of its volume.
+    /// The code for which the jobs need an open group.
+    var code: ErasureCode?
+    /// The chunk is not stored at the goal or with the code of its volume.
     var isMoving = false
     var isTooDeep = false
 }
@@ -32,17 +34,73 @@ package struct ChainInspector {
         switch head {
         case .live(let file, let index): return work(onLive: file, index, &budget)
         case .frozen(let id):
-            guard let chunk = tree.layers.frozen[id], chunk.parent != nil, !isMerged(chunk),
+            guard let chunk = tree.layers.frozen[id] else { return nil }
+            guard chunk.parent != nil else { return encoding(of: chunk) }
+            guard !isMerged(chunk),
                 let job = merge(tree.layer(chunk, length: chunk.length), chunk.parent),
                 case .merge(let layers, _) = job
             else { return nil }
             budget -= layers.count
-            let volume =
-                tree.inodes.find(id.inode).map { tree.inodes[$0].volume }
-                ?? tree.history.content(of: id.inode, in: .none)?.volume
             return ChainWork(
-                volume: volume ?? .none, jobs: [job], sets: layers.map(\.set), length: chunk.length)
+                volume: tree.lastVolume(of: id.inode), jobs: [job], sets: layers.map(\.set),
+                length: chunk.length)
         }
+    }
+
+    /// The code that a layer should get now; nil if it should stay as it is.
+    package func wantedCode(of layer: ChunkID) -> ErasureCode? {
+        tree.layers.frozen[layer].flatMap(encoding)?.code
+    }
+
+    private func code(of chunk: FrozenChunk) -> ErasureCode? {
+        chunk.stripe == .none ? nil : tree.stripes[chunk.set]?.code
+    }
+
+    private func toleratedLosses(of chunk: FrozenChunk) -> Int {
+        code(of: chunk)?.parity ?? cellGoal.overridden(by: goal(chunk.set)).toleratedLosses
+    }
+
+    /// A layer that is not cold yet has work without a job.
+    private func encoding(of chunk: FrozenChunk) -> ChainWork? {
+        guard tree.hasCodes, chunk.parent == nil, chunk.length > Limits.replicatedChunk else {
+            return nil
+        }
+        let (volume, isShared) = tree.owner(of: chunk)
+        guard let wanted = tree.volumes.code(of: volume), wanted != code(of: chunk),
+            !isShared || wanted.parity >= toleratedLosses(of: chunk)
+        else { return nil }
+        guard chunk.stamp < tree.volumes.coldBefore(in: volume) else {
+            return ChainWork(volume: volume)
+        }
+        return ChainWork(
+            volume: volume, jobs: [.encode(chunk.key)], sets: [chunk.set], length: chunk.length,
+            code: wanted, isMoving: true)
+    }
+
+    /// The last layer of a chain. Its code depends on all layers above it.
+    func base(below head: ChainHead, _ budget: inout Int) -> ChainHead? {
+        guard tree.hasCodes else { return nil }
+        let first =
+            switch head {
+            case .live(let file, let index): tree.layers.reference(of: file, index)
+            case .frozen(let id): tree.layers.frozen[id]?.parent
+            }
+        let chain = tree.layers.chain(from: first).map { $0.chunk.key }
+        budget -= chain.count
+        return chain.last.map(ChainHead.frozen)
+    }
+
+    /// Whether a live chunk must be flattened for the sake of one of its layers. A shared layer
+    /// with enough redundancy stays, because a copy would only use more space.
+    private func isMisplaced(_ chunk: FrozenChunk, isShared: Bool, in volume: VolumeID) -> Bool {
+        let (fixed, wanted) = (tree.volumes.goal(of: volume), tree.volumes.code(of: volume))
+        if encoding(of: chunk)?.code != nil { return false }
+        var needed = cellGoal.overridden(by: fixed).toleratedLosses
+        if let own = code(of: chunk) {
+            needed = min(needed, wanted?.parity ?? needed)
+            return isShared ? own.parity < needed : own != wanted
+        }
+        return isShared ? toleratedLosses(of: chunk) < needed : goal(chunk.set) != fixed
     }
 
     /// The chains above a changed chunk whose jobs can include it.
@@ -62,7 +120,9 @@ package struct ChainInspector {
 
     func head(of job: LayerJob) -> ChainHead? {
         switch job {
-        case .flatten(let file, let index): return .live(file, index)
+        case .flatten(let file, let index), .freeze(let file, let index): return .live(file, index)
+        case .encode(let layer): return .frozen(layer)
+        case .rebuild: return nil
         case .merge(let layers, _):
             guard let id = layers.first?.chunk else { return nil }
             return tree.layers.frozen.contains(id) ? .frozen(id) : .live(id.inode, id.index)
@@ -77,20 +137,26 @@ package struct ChainInspector {
         let top = tree.chunks.chunk(index, of: file, record)
         let wanted = tree.volumes.goal(of: record.volume)
         let isTopMisplaced = top.map { goal($0.set) != wanted } ?? false
-        guard base != nil || isTopMisplaced && tree.predatesGoal(slot) else { return nil }
         var work = ChainWork(volume: record.volume, length: chunkLength(index, size: record.size))
-        guard work.length > 0 else { return nil }
+        let isCold =
+            base == nil && top != nil && work.length > Limits.replicatedChunk && tree.isCold(slot)
+        guard work.length > 0, base != nil || isCold || isTopMisplaced && tree.predatesGoal(slot)
+        else { return nil }
         // An orphan can get a link again.
         guard record.links > 0 else { return work }
+        if isCold {
+            (work.code, work.isMoving) = (tree.volumes.code(of: record.volume), true)
+            work.jobs = [.freeze(file, index: index)]
+            return work
+        }
         let chain = tree.layers.chain(from: base).map { $0.chunk }
         budget -= chain.count
-        // A shared layer with enough replicas stays, because a copy would only use more space.
         let unshared = chain.prefix { $0.references == 1 }
-        let least = cellGoal.overridden(by: wanted)
         work.isTooDeep = chain.count + 1 >= Limits.refusedDepth
         work.isMoving =
-            chain.contains { cellGoal.overridden(by: goal($0.set)) < least }
-            || unshared.contains { goal($0.set) != wanted }
+            chain.indices.contains {
+                isMisplaced(chain[$0], isShared: $0 >= unshared.count, in: record.volume)
+            }
             || isTopMisplaced && tree.isThawDue(file)
         guard work.isMoving || tree.chunks.cuts[file] == nil else { return work }
         var sources = chain[...]

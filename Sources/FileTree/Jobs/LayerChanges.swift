@@ -15,6 +15,8 @@ struct LayerChanges: Sendable {
         case chain(ChainHead)
         /// The volume has passed a goal barrier.
         case goal(VolumeID, BarrierNumber)
+        /// Files of the volume with this stamp or a higher one have become cold.
+        case cold(VolumeID, from: BarrierNumber)
     }
     private static let capacity = 1 << 18
 

@@ -3,6 +3,8 @@
 //   event                                       the leader inspects
 //   a chain changes                             that chain
 //   the goal of a volume changes                the files of that volume
+//   the code of a volume changes                the files of that volume, and all layers
+//   a cold barrier passes                       the files that have become cold
 //   election, new cell goal, lost changes       all layers, and the volumes that have had a goal
 //   the backlog overflows                       all layers, and the volumes that lost entries
 //
@@ -59,6 +61,7 @@ package struct LayerJobs: Sendable {
         var totals: [VolumeID: UInt64] = [:]
         for id in ids where !volumes.isWithin(sweeps.unswept, id) {
             let barrier = volumes.goalBarrier(of: id)
+            if sweeps.sweepsLayers, volumes.code(of: id) != nil { continue }
             if barrier == .none || barrier <= knownBarrier && !incomplete.contains(id) {
                 totals[id] = 0
             }
@@ -68,6 +71,9 @@ package struct LayerJobs: Sendable {
         }
         return totals
     }
+
+    /// Whether some of the volume's own data is known not to be in its place.
+    package func isMoving(_ volume: VolumeID) -> Bool { backlog.movingBytes[volume] != nil }
 
     /// Whether a snapshot of the volume would cover a chunk with `Limits.refusedDepth` layers.
     package func isTooDeep(_ volume: VolumeID, _ volumes: VolumeTable) -> Bool {
@@ -112,9 +118,14 @@ package struct LayerJobs: Sendable {
             switch change {
             case .goal(let volume, let barrier):
                 sweeps.request(volume)
+                if inspector.tree.hasCodes { sweeps.requestLayers() }
                 knownBarrier = barrier
+            case .cold(let volume, let stamp): sweeps.request(cold: volume, from: stamp)
             case .chain(let head):
                 backlog.review(head, inspector, &budget, now: now)
+                if let base = inspector.base(below: head, &budget) {
+                    backlog.review(base, inspector, &budget, now: now)
+                }
                 guard case .frozen(let chunk) = head else { continue }
                 for higher in inspector.heads(above: chunk, &budget) {
                     backlog.review(higher, inspector, &budget, now: now)
@@ -160,15 +171,20 @@ package struct LayerJobs: Sendable {
     }
 
     /// Returns jobs of the volume whose turn it is, and whether more chains are due. A job is
-    /// offered only while its sets serve, because the worker would wait for them.
+    /// offered only while its sets serve, because the worker would wait for them. `hasGroup` tells
+    /// whether a layer of this length can be encoded now.
     package mutating func take(
-        _ inspector: ChainInspector, now: Instant, isServing: (SetID) -> Bool
+        _ inspector: ChainInspector, now: Instant, isServing: (SetID) -> Bool,
+        hasGroup: (ErasureCode, UInt32) -> Bool = { _, _ in false }
     ) -> (jobs: [LayerJob], hasMore: Bool) {
         if now >= queryBudget.until { queryBudget = (Self.budget.visits, now + Self.budget.period) }
         var jobs: [LayerJob] = []
         while jobs.isEmpty, queryBudget.visits > 0, let volume = backlog.nextVolume(now: now) {
             let before = visits
-            jobs = takeBatch(of: volume, inspector, now: now, isServing)
+            jobs = takeBatch(of: volume, inspector, now: now) { work in
+                work.sets.allSatisfy(isServing)
+                    && work.code.map { hasGroup($0, work.length) } ?? true
+            }
             backlog.endTurn(of: volume, now: now)
             if jobs.isEmpty { queryBudget.visits -= visits - before }
         }
@@ -176,7 +192,8 @@ package struct LayerJobs: Sendable {
     }
 
     private mutating func takeBatch(
-        of volume: VolumeID, _ inspector: ChainInspector, now: Instant, _ isServing: (SetID) -> Bool
+        of volume: VolumeID, _ inspector: ChainInspector, now: Instant,
+        _ isReady: (ChainWork) -> Bool
     ) -> [LayerJob] {
         let share = Self.budget.visits / 4
         var (jobs, bytes, budget) = ([LayerJob](), 0, share)
@@ -186,7 +203,7 @@ package struct LayerJobs: Sendable {
             guard let work = backlog.review(head, inspector, &budget, now: now),
                 var entry = backlog[head]
             else { continue }
-            if !work.jobs.isEmpty, work.sets.allSatisfy(isServing) {
+            if !work.jobs.isEmpty, isReady(work) {
                 jobs += work.jobs
                 // A repeated job may fail slowly again, so it counts as a whole chunk.
                 bytes += entry.wasOffered ? Limits.chunk : Int(work.length)

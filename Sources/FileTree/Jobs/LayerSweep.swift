@@ -18,6 +18,8 @@ struct LayerSweep: Sendable {
 
     /// The volumes, including nested ones, of which the sweep visits every file.
     let volumes: Set<VolumeID>
+    /// Limits the sweep to the cold files with at least this stamp, and omits nested volumes.
+    let firstStamp: BarrierNumber?
     private var position: Position
     /// The slots to examine before `position` advances, in descending order.
     private var words: [VolumeFiles.Word] = []
@@ -26,9 +28,9 @@ struct LayerSweep: Sendable {
     private var index: UInt32 = 0
 
     /// `allLayers` adds every layer of the cell.
-    init(of volumes: Set<VolumeID>, allLayers: Bool) {
+    init(of volumes: Set<VolumeID>, allLayers: Bool, coldFrom stamp: BarrierNumber? = nil) {
         let first = ChunkID(inode: InodeID(rawValue: 0), index: 0, version: 0)
-        self.volumes = volumes
+        (self.volumes, firstStamp) = (volumes, stamp)
         position = allLayers ? .frozen(first) : .words(0)
     }
 
@@ -46,7 +48,7 @@ struct LayerSweep: Sendable {
             let found = chunks.next()
             position =
                 chunks.next().map { .frozen($0.key) } ?? .references(InodeID(rawValue: 0), index: 0)
-            if let found, found.parent != nil { return .frozen(found.key) }
+            if let found, found.parent != nil || tree.hasCodes { return .frozen(found.key) }
         case .references(let file, let index):
             var references = tree.layers.references.elements(
                 from: FileReference.Key(through: FileReference.live, file: file, index: index))
@@ -57,7 +59,8 @@ struct LayerSweep: Sendable {
             position = .words(0)
         case .words(let first):
             // Nested volumes share one cursor, because a conversion moves files between them.
-            let covered = Set(volumes.flatMap(tree.volumes.covered(by:)))
+            let covered =
+                firstStamp == nil ? Set(volumes.flatMap(tree.volumes.covered(by:))) : volumes
             budget -= covered.count
             words = tree.inodes.files.page(of: covered, from: first).reversed()
             position = words.first.map { .words($0.key + 1) } ?? .end
@@ -73,6 +76,8 @@ struct LayerSweep: Sendable {
             if word.bits != 0 { words.append(word) }
             guard tree.inodes[slot].kind == .file else { continue }
             let file = tree.inodes.id(slot)
+            if tree.isCold(slot), tree.history[slot].content >= firstStamp ?? .none { return file }
+            guard firstStamp == nil else { continue }
             if tree.predatesGoal(slot) || tree.layers.isLayered(file) { return file }
         }
         return nil

@@ -116,12 +116,16 @@ package struct ChunkMap: Sendable {
         -> [LayoutChunk]
     {
         let taken = layout(of: inode, record, first: first, count: .max).chunks
+        remove(taken, of: inode, &record)
+        return taken
+    }
+
+    mutating func remove(_ taken: [LayoutChunk], of inode: InodeID, _ record: inout InodeRecord) {
         for place in taken {
             if !isPartial { footprints.remove(place.set, from: record.volume) }
             if place.chunk.index == 0 { (record.place, record.auxiliary) = (0, 0) }
             places.remove(ChunkPlace.Key(inode: inode, index: place.chunk.index))
         }
-        return taken
     }
 
     /// Queues a chunk for deletion.
@@ -244,6 +248,20 @@ package struct ChunkMap: Sendable {
         orderedChunks -= drop.chunks.count
         noteChange(in: drop.set)
         return drop
+    }
+
+    /// Drops the deletions of a set that ends as a whole.
+    mutating func forgetDeletions(in set: SetID) {
+        released.removeAll { $0.set == set }
+        for drop in pendingDrops(in: set, limit: .max) { _ = confirmDrop(drop.order) }
+    }
+
+    /// Whether chunks were released that are in no deletion order yet.
+    package var hasUnorderedDeletions: Bool { !released.isEmpty }
+
+    /// The number of the oldest deletion order of a wanted set, among the first `limit` orders.
+    package func oldestOrder(among limit: Int, where isWanted: (SetID) -> Bool) -> UInt64? {
+        dropOrders.prefix(limit).first { isWanted($0.set) }?.order
     }
 
     /// The first `limit` unconfirmed deletions of one set.

@@ -126,6 +126,7 @@ extension FileTree {
         let old = inodes[slot].usage
         inodes[slot].size = size
         account(slot, from: old, isAllowed: true)
+        noteWarm(slot)
     }
 
     /// The offsets from `first` of the chunks in a range that are not allocated.

@@ -22,35 +22,45 @@ struct LayerReference: Equatable, Coded {
 
 struct FrozenChunk: Keyed, Coded {
     var key: ChunkID
+    /// The replica set, or the group of a stripe.
     var set: SetID
+    /// The chunk's own encoding omits `stripe` and `stamp`, which log format 5 added.
+    var stripe = StripeID.none
     /// The truncation number and the visible length when the chunk was frozen.
     var truncation: UInt32
     var length: UInt32
+    var parent: LayerReference?
     /// The chunk has content: it is an overlay, or part of a file without holes.
     var isWritten: Bool
-    var parent: LayerReference?
-    /// All references, and those from frozen chunks. A checkpoint omits these and `referrers`.
+    /// All references, and those from frozen chunks. A checkpoint omits these and the referrers.
     private(set) var references: UInt32 = 0
     private(set) var children: UInt32 = 0
+    /// The stamp of its file when the chunk was frozen in a cell with codes, until it is encoded.
+    var stamp = BarrierNumber.none
     /// The XOR of all referrers, which identifies the last one. All have the chunk's own index.
-    private var referrers: (version: UInt32, inode: UInt64) = (0, 0)
+    private var referrerVersions: UInt32 = 0
+    private var referrerInodes: UInt64 = 0
+
+    var stripeKey: StripeEntry.Key? {
+        stripe == .none ? nil : StripeEntry.Key(group: set, stripe: stripe)
+    }
 
     /// The chain that has the only reference. A content row counts as its file.
     var soleReferrer: ChainHead? {
         guard references == 1 else { return nil }
-        let file = InodeID(rawValue: referrers.inode)
+        let file = InodeID(rawValue: referrerInodes)
         return children == 0
             ? .live(file, key.index)
-            : .frozen(ChunkID(inode: file, index: key.index, version: referrers.version))
+            : .frozen(ChunkID(inode: file, index: key.index, version: referrerVersions))
     }
     fileprivate mutating func count(_ referrer: ChainHead, _ apply: (UInt32, UInt32) -> UInt32) {
         references = apply(references, 1)
         switch referrer {
-        case .live(let file, _): referrers.inode ^= file.rawValue
+        case .live(let file, _): referrerInodes ^= file.rawValue
         case .frozen(let child):
             children = apply(children, 1)
-            referrers.inode ^= child.inode.rawValue
-            referrers.version ^= child.version
+            referrerInodes ^= child.inode.rawValue
+            referrerVersions ^= child.version
         }
     }
 
@@ -104,6 +114,7 @@ package struct LayerTable: Sendable {
     private(set) var frozen = OrderedTable<FrozenChunk>()
     private(set) var references = OrderedTable<FileReference>()
     private(set) var changes = LayerChanges()
+    @Indirect var stripes = StripeTable()
 
     package var changeCount: Int { changes.count }
     package var frozenCount: Int { frozen.count }
@@ -150,6 +161,10 @@ package struct LayerTable: Sendable {
         changes.append(.goal(volume, barrier))
     }
 
+    mutating func noteCold(in volume: VolumeID, from stamp: BarrierNumber) {
+        changes.append(.cold(volume, from: stamp))
+    }
+
     /// Adds a reference where there is none. Returns false if the chunk is not frozen.
     @discardableResult mutating func add(_ reference: FileReference) -> Bool {
         guard !references.contains(reference.key),
@@ -179,8 +194,34 @@ package struct LayerTable: Sendable {
             }
             if left == 1 { note(.frozen(id)) }
             guard left == 0, let chunk = frozen.remove(id) else { return }
-            chunks.release(LayoutChunk(chunk: id, set: chunk.set))
+            if chunk.parent == nil, stripes.settings != nil {
+                stripes.cancelEncoding(of: id, &chunks)
+                note(.frozen(id))
+            }
+            releaseCopy(of: chunk, &chunks)
             (next, referrer) = (chunk.parent?.chunk, .frozen(id))
+        }
+    }
+
+    /// Queues the replicas or the shards of a chunk for deletion.
+    mutating func releaseCopy(of chunk: FrozenChunk, _ chunks: inout ChunkMap) {
+        if let key = chunk.stripeKey { return stripes.release(key, &chunks) }
+        chunks.release(LayoutChunk(chunk: chunk.key, set: chunk.set))
+    }
+
+    mutating func place(_ id: ChunkID, as stripe: StripeID, in group: SetID) {
+        frozen.update(id) { ($0.set, $0.stripe, $0.stamp) = (group, stripe, .none) }
+        note(.frozen(id))
+    }
+
+    /// Reports the stripes of a file's own layers under another volume.
+    mutating func moveStripes(of file: InodeID, to volume: VolumeID) {
+        guard stripes.count > 0 else { return }
+        for chunk in frozen.elements(from: ChunkID(inode: file, index: 0, version: 0)) {
+            guard chunk.key.inode == file else { break }
+            guard var entry = chunk.stripeKey.flatMap({ stripes.remove($0) }) else { continue }
+            entry.volume = volume
+            stripes.add(entry)
         }
     }
 
@@ -196,8 +237,8 @@ package struct LayerTable: Sendable {
                 $0.count(.live(file, index), -)
                 $0.count(.frozen(chunk.key), +)
             }
-            note(.frozen(chunk.key))
         }
+        if chunk.parent != nil || stripes.settings != nil { note(.frozen(chunk.key)) }
         frozen.insert(chunk)
         references.insert(
             FileReference(file, index, to: LayerReference(chunk: chunk.key, length: chunk.length)))
@@ -234,6 +275,8 @@ package struct LayerTable: Sendable {
         else { return false }
         // A worker skips nothing to learn whether the target still exists.
         guard !bypass.skipped.isEmpty else { return true }
+        // The worker may have read the deleted replicas of a layer that is now a stripe (E12).
+        guard below[bypass.skipped.count - 1].chunk.stripe == bypass.stripe else { return false }
         let next = bypass.next.map { LayerReference(chunk: $0, length: below.last?.length ?? 0) }
         if let next { _ = retain(next.chunk, by: head) }
         if !isLive {
@@ -259,13 +302,25 @@ package struct LayerTable: Sendable {
     // MARK: Checkpoints and restores
 
     mutating func restore(_ chunk: FrozenChunk) -> Bool { frozen.append(chunk) }
+    mutating func restore(_ stamp: BarrierNumber, of id: ChunkID) -> Bool {
+        frozen.update(id) { $0.stamp = stamp } != nil
+    }
+    mutating func restore(_ entry: StripeEntry) -> Bool {
+        guard let chunk = frozen[entry.layer], chunk.stripe == .none, chunk.parent == nil,
+            chunk.set == entry.key.group, stripes[chunk.set] != nil, entry.key.stripe != .none,
+            !stripes.entries.contains(entry.key), entry.length == chunk.length
+        else { return false }
+        frozen.update(entry.layer) { $0.stripe = entry.key.stripe }
+        stripes.add(entry)
+        return true
+    }
     /// Counts the references between frozen chunks. Returns false if a count is wrong.
     mutating func finishRestore() -> Bool {
         let links = frozen.compactMap { child in child.parent.map { (child.key, $0.chunk) } }
         for (child, parent) in links where !retain(parent, by: .frozen(child)) {
             return false
         }
-        return frozen.allSatisfy { $0.references > 0 }
+        return frozen.allSatisfy { $0.references > 0 } && stripes.isConsistent
     }
     /// Returns false if a number would overflow.
     mutating func raiseTruncations(by count: UInt32) -> Bool {

@@ -69,7 +69,10 @@ extension FileTree {
     }
 
     /// Whether a chunk predates the last restore, and neither a file nor a snapshot refers to it.
-    package func isOrphaned(_ chunk: ChunkID) -> Bool {
+    /// A shard that nothing needs is never needed again, so its age does not matter.
+    package func isOrphaned(_ place: LayoutChunk) -> Bool {
+        let chunk = place.chunk
+        guard !chunk.isShard else { return !stripes.needs(place) }
         guard !chunk.isArchive, chunk.version < firstTruncation, !layers.frozen.contains(chunk)
         else { return false }
         guard let slot = inodes.find(chunk.inode), inodes[slot].kind == .file else { return true }
@@ -80,7 +83,11 @@ extension FileTree {
 
     package func restoredFile(at slot: Int, loss: (SetID) -> SetLoss?) -> RestoredFile? {
         func isAudited(_ layer: ChunkLayer) -> Bool {
-            switch loss(layer.set) {
+            if let stripe = layer.stripe {
+                return layer.chunk.version < firstTruncation
+                    || stripe.columns.contains { loss($0) != nil }
+            }
+            return switch loss(layer.set) {
             case .replicas: true
             case .writes: layers.frozen[layer.chunk]?.isWritten == true
             case nil: layer.bounds.mustExist

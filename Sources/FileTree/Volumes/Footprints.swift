@@ -76,6 +76,8 @@ extension FileTree {
             chunks.footprints.add(place.set, to: volume)
         }
         chunks.indexCuts(of: inodes.id(slot), old, under: volume)
+        layers.moveStripes(of: inodes.id(slot), to: volume)
+        noteWarm(slot)
         let time = calendar.logTime(of: context.time)
         chunks.footprints.record(Footprints.Move(from: old.volume, to: volume, time: time))
     }

@@ -1,4 +1,4 @@
-// Compares the replica sets of each file with the goal of its volume (V12).
+// Scans the live files for those below their goal (V12), and for those in certain groups.
 
 package import Base
 
@@ -23,7 +23,8 @@ extension FileTree {
                     redundancy(of: $0.set)
                 }
             let frozen = layers.references(of: file).flatMap { reference in
-                layers.chain(from: reference.target).map { redundancy(of: $0.chunk.set) }
+                layers.chain(from: reference.target).filter { $0.chunk.stripe == .none }
+                    .map { redundancy(of: $0.chunk.set) }
             }
             left -= own.count + frozen.count
             let wanted = cellGoal.overridden(by: volumes.goal(of: record.volume))
@@ -39,5 +40,26 @@ extension FileTree {
             found[index].path = path
         }
         return (found, slot <= inodes.lastSlot ? UInt64(slot) : nil)
+    }
+
+    /// One page of the paths of the files that have a stripe in such a group, from slot `first` on.
+    package func codedFiles(from first: UInt64, inGroups isIncluded: (SetID) -> Bool)
+        -> (paths: [[UInt8]], next: UInt64?)
+    {
+        var (slot, left) = (max(1, Int(clamping: first)), Self.goalPage.visits)
+        var files: [InodeID] = []
+        while slot <= inodes.lastSlot, left > 0, files.count < Self.goalPage.files {
+            defer { (slot, left) = (slot + 1, left - 1) }
+            guard inodes[slot].kind == .file, inodes[slot].links > 0 else { continue }
+            let frozen = layers.references(of: inodes.id(slot)).flatMap {
+                layers.chain(from: $0.target).map { $0.chunk }
+            }
+            left -= frozen.count
+            if frozen.contains(where: { $0.stripe != .none && isIncluded($0.set) }) {
+                files.append(inodes.id(slot))
+            }
+        }
+        let next = slot <= inodes.lastSlot ? UInt64(slot) : nil
+        return (paths(of: files, limit: Limits.symlinkTarget), next)
     }
 }

@@ -192,7 +192,8 @@ extension FileTree {
     /// The same estimate for the whole cell, without chunk locations.
     package var metadataBytes: UInt64 {
         let rows: UInt64 = UInt64(deleted.count) * Cost.deletedRow + history.bytes
-        return inodes.count * Cost.inode + rows + volumes.ledger.surchargeBytes
+        let coded = UInt64(stripes.count) * Cost.stripe
+        return inodes.count * Cost.inode + rows + coded + volumes.ledger.surchargeBytes
     }
 
     /// The share of the inode slots that is in use. The bits above 32 mark objects in snapshots.

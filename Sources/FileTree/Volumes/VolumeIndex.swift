@@ -17,8 +17,12 @@ struct VolumeIndex: Sendable {
         case goal
         /// The session that receives into a mirror.
         case receiver
-        /// The volume's last barrier.
+        /// The volume's last barrier of any kind.
         case barrier
+        /// The volume's own code.
+        case code
+        /// The log time of the next cold barrier, if the volume needs one.
+        case cold
     }
     private struct Mark: Keyed, Comparable, Sendable {
         var topic: Topic
@@ -66,13 +70,18 @@ struct VolumeIndex: Sendable {
             found.append(Mark(topic: topic, value: UInt64(clamping: value), volume: volume.id))
         }
         if volume.parent != .none { add(.nested, volume.parent.rawValue) }
-        if volume.barrier != .none { add(.barrier, volume.barrier.rawValue) }
+        let barrier = max(volume.barrier, volume.cold.last)
+        if barrier != .none { add(.barrier, barrier.rawValue) }
         guard volume.state != .removed else {
             add(.removed, volume.parent.rawValue)
             return found
         }
         add(.snapshot, volume.dueSnapshot(at: Timestamp(nanoseconds: .max))?.since.nanoseconds)
         add(.goal, volume.settings.goal)
+        add(.code, volume.coding.ownCode?.rawValue)
+        if volume.state == .active, volume.cold.remaining > 0 {
+            add(.cold, volume.cold.due.nanoseconds)
+        }
         add(.receiver, volume.mirror?.receiver.rawValue)
         return found
     }

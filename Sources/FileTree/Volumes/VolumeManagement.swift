@@ -27,6 +27,7 @@ extension FileTree {
         case .limitMetadata(let id, let bytes):
             let new = bytes ?? volumes.metadataLimit(of: volumes[id]?.parent ?? .none)
             return new < volumes.metadataLimit(of: id) ? id : nil
+        case .setCoding(let id, let new): return volumes.changesCode(id, to: new) ? id : nil
         case .mirror(let id, .some): return volumes[id]?.mirror?.receiver == session ? nil : id
         default: return nil
         }
@@ -112,14 +113,14 @@ extension FileTree {
             throw Refusal(.snapshotExists, 0)
         }
     }
-    private func active(_ id: VolumeID) throws(Refusal) -> Volume {
+    func active(_ id: VolumeID) throws(Refusal) -> Volume {
         guard let volume = volumes[id], volume.state != .removed else {
             throw Refusal(.unknownVolume, 0)
         }
         guard volume.state == .active else { throw Refusal(.conversionOpen, 0) }
         return volume
     }
-    private mutating func passBarrier(of volume: VolumeID) throws(Refusal) -> BarrierNumber {
+    mutating func nextBarrier() throws(Refusal) -> BarrierNumber {
         var number = volumes.counters.barrier
         repeat {
             guard number.rawValue < .max - 1 else { throw Refusal(.tooManySnapshots, 0) }
@@ -128,10 +129,14 @@ extension FileTree {
         (volumes.counters.barrier, volumes.counters.barrierTime) = (
             number, calendar.logTime(of: context.time)
         )
+        return number
+    }
+    private mutating func passBarrier(of volume: VolumeID) throws(Refusal) -> BarrierNumber {
+        let number = try nextBarrier()
         volumes.update(volume) { $0.barrier = number }
         return number
     }
-    private mutating func passGoalBarrier(of volume: VolumeID) throws(Refusal) {
+    mutating func passGoalBarrier(of volume: VolumeID) throws(Refusal) {
         let number = try passBarrier(of: volume)
         volumes.update(volume) { $0.goalBarrier = number }
         layers.noteGoal(of: volume, number)
@@ -198,6 +203,7 @@ extension FileTree {
             changeSettings(of: id) { $0.supplement.metadataLimit = bytes }
         case .keepSourceSettings(let id, let bytes):
             volumes.annotate(try active(id).id) { $0.sourceSettings = bytes }
+        case .setCoding(let id, let options): try setCoding(options, of: id)
         default: preconditionFailure("not an operator's change")
         }
     }
@@ -223,8 +229,10 @@ extension FileTree {
         guard snapshots.count(of: id) == 0 else { throw Refusal(.hasSnapshots, 0) }
         guard deleted.usage(in: id).files == 0 else { throw Refusal(.hasDeletedFiles, 0) }
         guard volume.settings.goal == nil else { throw Refusal(.hasOwnGoal, 0) }
+        guard volume.coding.code == nil else { throw Refusal(.hasOwnCode, 0) }
         volumes.update(id) {
             ($0.settings, $0.mirror, $0.supplement) = (VolumeSettings(), nil, Volume.Supplement())
+            $0.coding = CodingOptions()
         }
         beginConversion(of: volume, isRemoval: true)
     }
@@ -248,7 +256,7 @@ extension FileTree {
         }
     }
 
-    private mutating func changeSettings(of id: VolumeID, _ change: (inout Volume) -> Void) {
+    mutating func changeSettings(of id: VolumeID, _ change: (inout Volume) -> Void) {
         guard let old = volumes[id] else { return }
         reschedule(id, change)
         note(.volumeChanged, of: id, remarks: volumes[id]?.settings(changedFrom: old) ?? [])

@@ -11,7 +11,7 @@ extension FileTree {
         guard hasVolumes else { return true }
         self.context = context
         switch change {
-        case .lock, .unlock, .volume(.create): return true
+        case .lock, .unlock, .volume(.create), .volume(.freezeCold): return true
         default: break
         }
         let touched = touched(by: change)
@@ -83,7 +83,9 @@ extension FileTree {
 
     /// Whether the session may be given a permit to write to a file's chunks (V10).
     package func isWritable(_ file: InodeID, by session: SessionID) -> Bool {
-        !hasVolumes || !isThawDue(file) && !volumes.isReadOnly(volume(of: file), for: session)
+        guard hasVolumes, let slot = inodes.find(file) else { return true }
+        return history[slot].content >= volumes.leaseBarrier(of: inodes[slot].volume)
+            && !volumes.isReadOnly(inodes[slot].volume, for: session)
     }
 
     /// What a change adds to a volume, unless an allowance covers it.
@@ -153,6 +155,8 @@ extension FileTree {
     func touched(by change: VolumeChange) -> [InodeID] {
         switch change {
         case .thaw(let file), .overlay(let file, _, _), .cloneContent(_, let file): return [file]
+        // The holder of a delegation would take a deleted chunk for a hole (E2).
+        case .freezeCold(let file): return [file]
         case .claim(.clone(let place, _, _)?): return [place.parent]
         case .clone(let items): return Set(items.map { $0.target }).sorted()
         case .undelete, .restoreDeleted: return change.undeletion.map(touched(by:)) ?? []
@@ -175,8 +179,8 @@ extension FileTree {
                 need, in: volume, to: session, number: number, inodeRoom: room, &volumes)
             return .leased(
                 WriteLease(
-                    volume: volume, barrier: volumes.barrier(of: volume), allowance: allowance,
-                    goal: volumes.goal(of: volume)))
+                    volume: volume, barrier: volumes.leaseBarrier(of: volume),
+                    allowance: allowance, goal: volumes.goal(of: volume)))
         case .release(let volume, let number):
             if let lease = leases.lease(of: session, in: volume), lease.number <= number {
                 leases.remove(lease, &volumes)
@@ -192,6 +196,10 @@ extension FileTree {
             return try undelete(Undeletion(.deleted(key), parent: parent, name: name), by: session)
         case .restoreDeleted(let undeletion): return try undelete(undeletion, by: session)
         case .purge(let keys): purge(selected: keys)
+        case .freezeCold(let file): return try freezeCold(file)
+        case .finishEncoding(let stored): return finishEncoding(stored)
+        case .cancelEncoding(let layer, let stripe): cancelEncoding(layer, stripe)
+        case .moveStripe(let stored): return moveStripe(stored)
         case .bypass(let bypass):
             let chunk = bypass.target
             let top = inodes.find(chunk.inode).flatMap {
@@ -224,6 +232,7 @@ extension FileTree {
         for lease in held { leases.expire(session, in: lease.volume, &volumes) }
         endRefreshes(of: session, isLost: isLost)
         volumes.claims.remove(session)
+        cancelEncodings(of: session)
         for id in snapshots.temporary(of: session) { snapshots.hide(id) }
         for id in volumes.index.volumes(.receiver, in: session.rawValue...session.rawValue) {
             volumes.update(id) { $0.mirror?.receiver = .none }
@@ -262,6 +271,7 @@ extension VolumeChange {
         case .keepSnapshot(_, let name, let origin, let identity):
             return VolumeSnapshot.isName(name) && origin.isValid && identity != 0 ? nil : .invalid
         case .claim(.clone(let place, _, _)?): return nameFault(place.name)
+        case .setCoding(_, let options): return options.isValid ? nil : .invalid
         case .schedule(_, let schedule): return schedule.isWithinLimit ? nil : .invalid
         case .hold(_, let tag, _): return VolumeSnapshot.isName(tag) ? nil : .invalid
         case .configure(_, let settings):

@@ -100,28 +100,25 @@ package struct VolumeTable: Sendable {
         outer == inner || chain(inner).contains { $0.key == outer }
     }
 
-    private func inherited<Value>(_ id: VolumeID, _ setting: (VolumeSettings) -> Value?) -> Value? {
+    func inherited<Value>(_ id: VolumeID, _ setting: (Volume) -> Value?) -> Value? {
         for entry in chain(id) {
-            if let value = setting(entry.volume.settings) { return value }
+            if let value = setting(entry.volume) { return value }
         }
         return nil
     }
     /// 0 means the cell's goal.
-    package func goal(of id: VolumeID) -> UInt8 { inherited(id) { $0.goal } ?? 0 }
+    package func goal(of id: VolumeID) -> UInt8 { inherited(id) { $0.settings.goal } ?? 0 }
     package func keepDeletedSeconds(in id: VolumeID) -> UInt32 {
-        inherited(id) { $0.keepDeletedSeconds } ?? VolumeSettings.defaultKeepDeletedSeconds
+        inherited(id) { $0.settings.keepDeletedSeconds } ?? VolumeSettings.defaultKeepDeletedSeconds
     }
     package func snapshotDirectory(in id: VolumeID) -> [UInt8] {
-        inherited(id) { $0.snapshotDirectory } ?? VolumeSettings.defaultSnapshotDirectory
+        inherited(id) { $0.settings.snapshotDirectory } ?? VolumeSettings.defaultSnapshotDirectory
     }
     /// `.max` means none.
     func metadataLimit(of id: VolumeID) -> UInt64 {
-        for entry in chain(id) {
-            if let limit = entry.volume.supplement.metadataLimit { return limit }
-        }
-        return .max
+        inherited(id) { $0.supplement.metadataLimit } ?? .max
     }
-    /// The last barrier of the volume or of one that encloses it.
+    /// The last barrier that freezes files, of the volume or of one that encloses it.
     package func barrier(of id: VolumeID) -> BarrierNumber {
         chain(id).reduce(.none) { max($0, $1.volume.barrier) }
     }

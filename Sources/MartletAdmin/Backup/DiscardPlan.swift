@@ -18,6 +18,8 @@ package struct DiscardPlan {
     private var kept: [ArchiveCatalog.Archive] = []
     /// An archive may refer to the chunks that no file of the dump has, so they stay.
     private var keepsOrphans = false
+    /// The masters keep the unused groups of a restored cell until this plan is carried out.
+    private var releasesGroups = false
     /// Why the plan must not be carried out.
     package private(set) var obstacle: MartletError?
 
@@ -53,9 +55,18 @@ package struct DiscardPlan {
                 "archive \(archive.id), from an earlier restore, has files in these sets. Give "
                     + "them up with --ignore-archive")
         }
-        // Any archive that may have later files may also refer to these chunks.
+        // Any archive that may have later files may also refer to these chunks, and to shards in
+        // groups that are empty in the dump.
         keepsOrphans =
             !ignoresArchive && (!kept.isEmpty || archives.contains { $0.id.restores > 0 })
+        if try admin.coding().keepsGroups {
+            releasesGroups = true
+            if keepsOrphans {
+                refuse(
+                    "an archive that is newer than the dump, or from an earlier restore, may have "
+                        + "stripes in unused groups. To give it up, add --ignore-archive")
+            }
+        }
         if !keepsOrphans { orphans = try survey.orphans(limit: Self.orphanLimit, admin) }
         if !ignoresArchive, !isEmpty, !survey.failures.isEmpty {
             refuse(
@@ -81,12 +92,15 @@ package struct DiscardPlan {
         obstacle = obstacle ?? MartletError(.refusedAsUnsafe, reason + ". Nothing was changed")
     }
 
-    package var isEmpty: Bool { sets.isEmpty && archives.isEmpty && orphans.isEmpty }
+    package var isEmpty: Bool {
+        sets.isEmpty && archives.isEmpty && orphans.isEmpty && !releasesGroups
+    }
 
     /// One line for each set and archive.
     package var lines: [String] {
         var lines = orphans.isEmpty ? [] : ["\(orphans.count) chunks: in no file of the dump"]
         lines += sets.map { "set \($0): unknown to the masters" }
+        if releasesGroups { lines.append("the shards in groups that no file of the dump uses") }
         lines += archives.map { "archive \($0.id): from before the restore, up to slot \($0.end)" }
         lines += kept.map { "archive \($0.id) stays: it may have changes that the dump lacks" }
         if keepsOrphans {

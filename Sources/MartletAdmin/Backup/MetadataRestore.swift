@@ -137,8 +137,9 @@ package struct MetadataRestore {
         let end = BootClock.now() + limit
         while true {
             let overview = try admin.overview(with: [.irregular])
-            let total = overview.status.sets.total
             let held = overview.sets.filter { $0.held != nil }
+            // The status omits columns.
+            let total = Int(overview.status.sets.total) + held.count { !$0.groups.isEmpty }
             guard let first = held.first, let reason = first.held else {
                 return "\(total) replica sets were adopted\n"
                     + "next: martlet fsck lists the files whose data was deleted after the dump"

@@ -14,6 +14,7 @@ package struct CellOverview: Sendable {
     let facts: CellFacts
     /// Empty if the leader runs an older release.
     let diagnostics: CellDiagnostics
+    package var coding = CodingFacts()
     /// Only `martlet health` fetches these.
     package var archive = ArchiveStatus()
     package var gray = GrayFaults()

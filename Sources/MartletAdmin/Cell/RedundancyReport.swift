@@ -15,8 +15,13 @@ struct RedundancyReport {
     var rate: UInt64
     /// The seconds for which repairs still wait for missing disks to return.
     var wait: Int
+    /// The number of groups that lack shards, and the bytes of those shards.
+    var degraded: UInt64
+    var rebuildBytes: UInt64
 
-    init(_ status: CellStatus, _ operations: CellOperations) {
+    init(_ overview: CellOverview) {
+        let (status, operations) = (overview.status, overview.operations)
+        (degraded, rebuildBytes) = (overview.coding.degradedCount, overview.coding.rebuildBytes)
         lacking = status.sets.underReplicated
         waiting = status.sets.waiting
         bytes = operations.repairBytes
@@ -33,11 +38,18 @@ struct RedundancyReport {
 
     /// The estimated seconds until full redundancy; nil if unknown.
     var seconds: Int? {
+        guard degraded == 0 else { return nil }
         if lacking == 0 { return waiting == 0 ? 0 : nil }
         return wait == 0 && rate == 0 ? nil : wait + Self.seconds(toCopy: bytes, rate)
     }
 
     var text: String {
+        guard degraded > 0 else { return setsText }
+        let groups = "\(degraded) groups lack shards, \(Amounts.human(rebuildBytes)) to rebuild"
+        return lacking + waiting == 0 ? groups : setsText + "; " + groups
+    }
+
+    var setsText: String {
         if lacking == 0, waiting > 0 {
             return "\(waiting) sets are waiting for a replica that is down or not ready"
         }
@@ -54,6 +66,7 @@ struct RedundancyReport {
         JSON([
             "sets_lacking": lacking, "bytes_to_copy": bytes, "bytes_per_second": rate,
             "seconds_waiting": wait, "seconds": seconds,
+            "groups_lacking": degraded, "bytes_to_rebuild": rebuildBytes,
         ])
     }
 }

@@ -4,6 +4,7 @@ package import Base
 package import MartletKit
 import Placement
 import Supervisor
+import VolumeTools
 package import Wire
 
 /// Answers the queries about sets. `Admin` asks the leader.
@@ -68,13 +69,44 @@ extension CellOverview {
         var all = sets
         for selection in selections {
             let query = { CellQuery.sets(selection, after: $0) }
-            all += try source.pages(query) {
+            let selected = try source.pages(query) {
                 if case .sets(let sets, let next) = $0 { (sets, next) } else { nil }
             }
+            all += try addingGroups(to: selected, from: source)
         }
         var loaded = self
         loaded.replaceSets(all)
         return loaded
+    }
+
+    /// The groups with these identifiers or columns, in ascending order.
+    func groups(of ids: [SetID], from source: some SetSource) throws(MartletError) -> [GroupStatus]
+    {
+        guard coding.isEnabled else { return [] }
+        var found: [SetID: GroupStatus] = [:]
+        for page in ids.batches(of: GroupStatus.page) {
+            guard case .groups(let groups)? = try source.reply(to: .groups(page), "groups") else {
+                throw MartletError(file: .io, "groups")
+            }
+            for group in groups { found[group.id] = group }
+        }
+        return found.values.sorted { $0.id < $1.id }
+    }
+
+    func addingGroups(to sets: [SetStatus], from source: some SetSource) throws(MartletError)
+        -> [SetStatus]
+    {
+        let candidates = sets.filter { $0.isFull && $0.configuration.goal == 1 }.map(\.id)
+        var byColumn: [SetID: [GroupStatus]] = [:]
+        for group in try groups(of: candidates, from: source) {
+            for column in group.columns { byColumn[column.set, default: []].append(group) }
+        }
+        guard !byColumn.isEmpty else { return sets }
+        return sets.map { old in
+            var set = old
+            set.groups = byColumn[set.id] ?? []
+            return set
+        }
     }
 
     /// What the first matching set of a selection is waiting for. Only the first page is searched,
@@ -97,7 +129,7 @@ extension CellOverview {
             count += page.count
             kept += page.filter(check.isIrregular)
         }
-        replaceSets(kept)
+        replaceSets(try addingGroups(to: kept, from: source))
         return count
     }
 

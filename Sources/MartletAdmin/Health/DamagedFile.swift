@@ -42,7 +42,8 @@ struct DamagedFile {
         var found: [DamagedFile] = []
         for server in overview.servers {
             for disk in server.disks {
-                for place in disk.scrub.places {
+                // `StripeFindings` covers damaged shards.
+                for place in disk.scrub.places where !place.chunk.isShard {
                     let damage = DamagedFile(
                         place: place, disk: disk.disk, server: overview.name(of: server))
                     if let located = try damage.located(admin) { found.append(located) }

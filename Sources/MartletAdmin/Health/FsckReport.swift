@@ -13,13 +13,16 @@ package struct FsckReport: Report {
     private let left: [CheckFinding]
     private let restore: RestoreDamage
     private let goals: GoalFindings
+    private let stripes: StripeFindings
     /// Includes at least the irregular sets.
     private let overview: CellOverview
     private let checked: Int
     private let repair: Bool
 
-    package var isClean: Bool { left.isEmpty && restore.isClean && goals.isClean }
-    package var hasFindings: Bool { !found.isEmpty || goals.repaired > 0 }
+    package var isClean: Bool {
+        left.isEmpty && restore.isClean && goals.isClean && stripes.isClean
+    }
+    package var hasFindings: Bool { !found.isEmpty || goals.repaired + stripes.repaired > 0 }
 
     /// With `repairSeconds`, moves misplaced replicas and waits that long for the cell's repairs.
     package init(_ admin: Admin, repairSeconds: Int?) throws(MartletError) {
@@ -27,6 +30,7 @@ package struct FsckReport: Report {
         checked = try overview.scan(admin)
         let found = Self.findings(overview)
         var left = found
+        let coding = overview.coding
         if let repairSeconds, !found.isEmpty {
             try Self.separate(found, overview, admin)
             for _ in 0..<repairSeconds * 2
@@ -41,6 +45,7 @@ package struct FsckReport: Report {
         }
         restore = try RestoreDamage(admin, all: true)
         goals = try GoalFindings(admin.fileSystem, repairSeconds: repairSeconds)
+        stripes = try StripeFindings(coding, admin, repairSeconds: repairSeconds)
         (self.found, self.left, self.overview) = (found, left, overview)
         repair = repairSeconds != nil
     }
@@ -48,7 +53,8 @@ package struct FsckReport: Report {
     private static func findings(_ overview: CellOverview) -> [CheckFinding] {
         CellCheck.findings(
             overview.sets.map(CheckedSet.init), goal: overview.cellGoal,
-            unknown: overview.operations.unknownSets, in: overview.view)
+            unknown: overview.operations.unknownSets, in: overview.view
+        ).filter { $0.kind != .missing || overview.set($0.set)?.isSpareColumn != true }
     }
 
     /// Whether the cell or a rebalance plan corrects the finding without an operator.
@@ -122,13 +128,14 @@ package struct FsckReport: Report {
         }
         let losses =
             (restore.count == 0 ? "" : "; \(restore.count) files lost data")
-            + (restore.progress.map { "; " + $0 } ?? "") + goals.summary
+            + (restore.progress.map { "; " + $0 } ?? "") + goals.summary + stripes.summary
         let head =
-            (files + goals.lines(show)).joined() + "\(checked) sets checked"
+            (files + goals.lines(show) + stripes.lines(show, overview)).joined()
+            + "\(checked) sets checked"
             + (trash == 0 ? "" : " (\(trash) stray replicas are retained)")
         if left.isEmpty {
             guard isClean else { return head + losses }
-            let count = found.count + goals.repaired
+            let count = found.count + goals.repaired + stripes.repaired
             return head + (count == 0 ? ": clean" : ": \(count) findings, all corrected")
         }
         var rows = [["SET", "FINDING", "WHAT", "WAITS FOR"]]
@@ -159,6 +166,7 @@ package struct FsckReport: Report {
             "trash": Self.trash(overview), "findings": list,
             "files": (restore.lost + restore.suspect).map(\.json),
             "unchecked_files": restore.unchecked, "below_goal": goals.json,
+            "stripes": stripes.json(overview),
         ])
     }
 }

@@ -54,19 +54,21 @@ package struct HealthReport: PlainReport {
         overview.listening = overview.findListeners()
         try self.init(
             overview, admin, try DamagedFile.all(overview, admin, withPaths: withPaths),
-            try RestoreDamage(admin), Self.shortMasters(overview.status, admin.target))
+            try RestoreDamage(admin), Self.shortMasters(overview.status, admin.target),
+            withPaths
+                ? try UndecodableFiles(overview.coding, admin, all: false) : UndecodableFiles())
     }
 
     /// Judges a cell without damaged records.
     package init(
         _ overview: CellOverview, _ source: some SetSource, restore: RestoreDamage = RestoreDamage()
     ) throws(MartletError) {
-        try self.init(overview, source, [], restore, [])
+        try self.init(overview, source, [], restore, [], UndecodableFiles())
     }
 
     private init(
         _ overview: CellOverview, _ source: some SetSource, _ files: [DamagedFile],
-        _ restore: RestoreDamage, _ shortMasters: [MasterID]
+        _ restore: RestoreDamage, _ shortMasters: [MasterID], _ undecodable: UndecodableFiles
     ) throws(MartletError) {
         var facts = overview.healthFacts(try overview.setFaults(from: source))
         facts.shortMasters = shortMasters
@@ -78,11 +80,12 @@ package struct HealthReport: PlainReport {
         let lostDisks = facts.lost.filter { overview.setCount(on: $0) > 0 }
         let overview = try overview.loading(
             .named(findings.compactMap(\.sets.first)) + lostDisks.map { .disk($0) }, from: source)
-        let words = HealthText(overview: overview, files: files, restore: restore)
+        let words = HealthText(
+            overview: overview, files: files, restore: restore, undecodable: undecodable)
         let mutes = overview.facts.muted.filter { $0.until > overview.facts.time }
         let affected: [HealthFinding.Code: [JSON]] = [
             .dataLost: lost.map(\.json) + restore.lost.map(\.json),
-            .damagedRecords: files.map(\.json),
+            .damagedRecords: files.map(\.json), .shardsMissing: undecodable.json,
         ]
         let lines = findings.filter { finding in
             !mutes.contains { $0.code == finding.code.rawValue }
@@ -100,7 +103,7 @@ package struct HealthReport: PlainReport {
         self.lines = lines
         muted = mutes.map(\.code)
         olderReleases = overview.olderReleases
-        redundancy = RedundancyReport(overview.status, overview.operations)
+        redundancy = RedundancyReport(overview)
         notes = [
             overview.operations.pausedPlan, overview.maintenanceNote, restore.note,
             overview.space.note, overview.upgradeNote,
@@ -203,6 +206,8 @@ extension CellOverview {
                     id: $0.set, conditions: SetConditions(rawValue: $0.conditions),
                     repairWait: $0.repairWait)
             }, unknown: operations.unknownSets)
+        facts.sets += coding.crowded.map { HealthFacts.FaultySet(id: $0, conditions: .misplaced) }
+        facts.sets.sort { $0.id < $1.id }
         facts.refusing = status.servers.filter(\.isUp).flatMap(\.disks).filter(\.refusesData)
             .map(\.disk)
         let down = status.servers.filter { !$0.isUp }
@@ -218,7 +223,7 @@ extension CellOverview {
         }
         let known = facts.diagnosed.map(\.code)
         facts.diagnosed += HealthFinding.Code.allCases.filter {
-            !known.contains($0) && !(grayFaults($0) + hostFaults($0)).isEmpty
+            !known.contains($0) && !(grayFaults($0) + hostFaults($0) + stripeFaults($0)).isEmpty
         }.map(HealthFinding.diagnosed)
         facts.replaced = Set(replacedServers.map(\.id))
         facts.lost += replacedServers.flatMap(\.disks).map(\.disk)

@@ -8,6 +8,7 @@ struct HealthText {
     let overview: CellOverview
     let files: [DamagedFile]
     let restore: RestoreDamage
+    let undecodable: UndecodableFiles
 
     func subjects(_ finding: HealthFinding) -> [String] {
         var names = finding.masters.map { "master \($0)" }
@@ -96,8 +97,15 @@ struct HealthText {
             let isUniform = overview.followingSetCount == overview.setCount
             let goal = isUniform ? "\(overview.status.goal) replicas" : "their goal of replicas"
             return "\(who): fewer than \(goal); "
-                + RedundancyReport(overview.status, overview.operations).text
+                + RedundancyReport(overview).setsText
         case .copyIncomplete: return "a member of \(who) has a missing or outdated replica"
+        case .shardsMissing where undecodable.count > 0:
+            return overview.faults(finding.code).map(\.text).joined()
+                + "; files that cannot be read in full: "
+                + abridged(undecodable.paths.map(printable), to: 20)
+        case .copiesMisplaced where first?.groups.isEmpty == false:
+            return
+                "the shards of \(who) lie on a host that has more than its share of their stripes"
         case .copiesMisplaced:
             return
                 "replicas of \(who) share a server, host or rack although another one is available"
@@ -196,6 +204,9 @@ struct HealthText {
             return "add a chunk server, then run martlet rebalance plan"
         case .setUnderReplicated, .copyIncomplete, .copyingBlocked:
             return "martlet explain \(set)"
+        case .copiesMisplaced where self.set(finding.sets.first)?.groups.isEmpty == false:
+            return "the leader moves the shards when another host has a disk with room, and no "
+                + "server is in maintenance; martlet explain \(set)"
         case .copiesMisplaced: return "martlet fsck --repair"
         case .dataLost: return losses(byDamage: nextForLost, byRestore: restore.next)
         case .damagedRecords: return "martlet scrub status; if more damage appears, replace \(disk)"
@@ -213,6 +224,16 @@ struct HealthText {
         case .clientCannotReach:
             return Self.linkAdvice
                 + "; if others wait for a blocked client, martlet client evict drops its writes"
+        case .shardsMissing where overview.coding.degraded.contains(where: \.isUndecodable):
+            return "start the servers that are down; " + Self.lossAdvice
+                + ", and then remove or replace the files"
+        case .shardsMissing:
+            return
+                "start the servers that are down; after the repair delay, the shards are rebuilt "
+                + "if a host with too few of them has a disk with room; otherwise add a disk"
+        case .codingBlocked:
+            return "start the servers that are down, add disks or free space, or choose a narrower "
+                + "code: martlet volume set PATH --code"
         case .linkBroken: return Self.linkAdvice
         case .clientBlocksOthers:
             return "restore its link to the chunk servers; otherwise the leader evicts it after "

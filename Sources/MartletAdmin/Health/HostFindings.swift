@@ -21,10 +21,11 @@ extension CellOverview {
         switch code {
         case .releaseRefused:
             releases.filter(\.isRefused).map { release in
-                HealthFault(
+                let feature = coding.isEnabled ? Feature.coding : .volumes
+                return HealthFault(
                     subjects: [name(of: release)],
                     text: "\(name(of: release)) has protocol \(release.version), but a cell with "
-                        + "volumes needs \(Feature.volumes.version) or later")
+                        + "\(feature.subject) needs \(feature.version) or later")
             }
         case .diskUnused:
             faultsByProcess.flatMap { host in

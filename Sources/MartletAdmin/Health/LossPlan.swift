@@ -2,6 +2,7 @@
 
 package import Base
 package import MartletKit
+import Supervisor
 package import Wire
 
 /// The members that remain in a set if the data on its absent members is given up.
@@ -33,7 +34,7 @@ package struct LossPlan {
 
     /// Why `all` omits each set that is not serving.
     package static func refusals(in overview: CellOverview) -> [MartletError] {
-        overview.sets.filter { !$0.isServing }.compactMap { set in
+        overview.sets.filter { !$0.isServing && !$0.isSpareColumn }.compactMap { set in
             do throws(MartletError) { _ = try LossPlan(set, overview) } catch { return error }
             return nil
         }
@@ -52,6 +53,12 @@ package struct LossPlan {
     private init(_ set: SetStatus, _ overview: CellOverview) throws(MartletError) {
         self.set = set
         let configuration = set.configuration
+        guard !set.isSpareColumn || set.chunks == 0 else {
+            throw MartletError(
+                .refusedAsUnsafe,
+                "set \(set.id) holds shards that can be rebuilt from the others, so no data is "
+                    + "lost (martlet explain \(set.id))")
+        }
         let homes = configuration.members.compactMap { overview.server(of: $0) }
         if let refused = homes.first(where: \.isRefused) {
             throw MartletError(
@@ -119,6 +126,7 @@ package struct LossPlan {
 
     /// The remedy for a set without an intact available replica; nil for other sets.
     static func advice(for set: SetStatus, _ overview: CellOverview) -> String? {
+        guard !set.isSpareColumn else { return nil }
         guard let plan = try? LossPlan(set, overview) else {
             return set.isServing ? nil : rescue(of: set, overview)
         }

@@ -148,6 +148,8 @@ package struct VerifyReport: Report {
         return block.copies.compactMap { copy in
             let what: String
             switch copy.content {
+            case .damaged where block.isCoded:
+                what = "a shard is damaged" + (block.isLost ? ", and cannot be decoded" : "")
             case .damaged: what = "damaged"
             case .unavailable: what = "cannot be read"
             case .sound(let sum):

@@ -142,7 +142,7 @@ extension PlanFile: JSONConvertible {
             view: overview.view, threshold: Int(threshold * 10_000),
             maxBytes: maxBytes)
         let before = Self.percent(planner.scoreBefore)
-        let entries = planner.run(over: SetListing(overview.movableSets)).map { planned in
+        let entries = planner.run(over: overview.movableSets).map { planned in
             let (from, to) = (planned.move.from, planned.move.to)
             let full = [planned.fromUsed, planned.toUsed].map {
                 Amounts.decimal(Self.percent($0), places: 1)

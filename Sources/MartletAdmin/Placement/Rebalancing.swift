@@ -150,13 +150,22 @@ extension Rebalance {
 
 extension CellOverview {
     /// The sets that a plan may move: serving, undamaged, and without a task.
-    var movableSets: [MovableSet] {
-        sets.filter { set in
+    var movableSets: SetListing {
+        let movable = sets.filter { set in
             set.isServing && !set.isFrozen && set.task == nil && !set.copies.contains { $0.hasRot }
         }.map { set in
-            MovableSet(
+            var movable = MovableSet(
                 set: set.id, epoch: set.configuration.epoch, members: set.configuration.members,
                 bytes: set.stored)
+            movable.group = set.groups.last?.id
+            return movable
+        }
+        return SetListing(movable) { [view, hostMap] disk, column in
+            (set(column.set)?.groups ?? []).allSatisfy { group in
+                ColumnSearch(group.code, in: view, hosts: hostMap).isSubstitute(
+                    disk, for: column.members[0],
+                    beside: group.columns.filter { $0.set != column.set }.map(\.disk))
+            }
         }
     }
 

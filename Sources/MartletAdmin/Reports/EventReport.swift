@@ -36,10 +36,13 @@ extension CellEvent {
             return withoutRemark.text(show) + ": " + String(name: remark.pathBytes).printable
         }
         let sets = count == 1 ? "1 set" : "\(count) sets"
+        let groups = count == 1 ? "1 group" : "\(count) groups"
         return switch kind {
         case .copiesLeft: "\(sets) dropped \(name), which was down or too slow"
         case .copiesMade: "\(sets) gained a replica on \(name)"
         case .replicasRemoved: "\(sets) dropped a surplus replica on \(name)"
+        case .shardsRebuilding: "\(groups) began to rebuild the shards of \(name) elsewhere"
+        case .shardsRebuilt: "\(groups) finished rebuilding the shards of \(name)"
         default: sentence(show) + (count == 1 ? "" : " (\(count) times)")
         }
     }
@@ -105,7 +108,8 @@ extension CellEvent {
         case .snapshotCreated: "\(snapshot(show)) was taken"
         case .snapshotRemoved: "\(snapshot(show)) was removed"
         case .snapshotMissed: "the scheduled \(snapshot(show)) could not be taken"
-        case .copiesLeft, .copiesMade, .replicasRemoved: preconditionFailure("counts sets")
+        case .copiesLeft, .copiesMade, .replicasRemoved, .shardsRebuilding, .shardsRebuilt:
+            preconditionFailure("counts sets")
         }
     }
     private func snapshot(_ show: NameStyle) -> String {

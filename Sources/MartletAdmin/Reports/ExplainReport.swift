@@ -9,7 +9,7 @@ package struct ExplainReport: Report {
     /// The argument of `martlet explain`.
     package enum Subject {
         case path(RemotePath)
-        /// The number of a set, or the name or id of a chunk server.
+        /// The number of a set or a group, or the name or id of a chunk server.
         case name(String)
 
         package init(_ text: String) throws(MartletError) {
@@ -19,6 +19,7 @@ package struct ExplainReport: Report {
     private enum Content {
         case file(FileLocations, [SetExplanation])
         case set(SetExplanation)
+        case group(GroupStatus, CellOverview)
         case servers([ServerExplanation])
     }
 
@@ -49,6 +50,10 @@ package struct ExplainReport: Report {
                 content = .set(SetExplanation(set, overview))
                 return
             }
+            if let group = try overview.groups(of: [id], from: source).first {
+                content = .group(group, overview)
+                return
+            }
             guard overview.status.servers.contains(where: { "\($0.id)" == name }) else {
                 throw MartletError(
                     .notFound, "there is no set \(name) (martlet explain SERVER lists sets)")
@@ -63,6 +68,7 @@ package struct ExplainReport: Report {
     package func text(_ show: NameStyle) -> String {
         switch content {
         case .set(let set): return set.text
+        case .group(let group, let overview): return overview.text(group)
         case .servers(let servers): return servers.map(\.text).joined(separator: "\n\n")
         case .file(let file, let sets):
             var text = file.head(show)
@@ -72,10 +78,9 @@ package struct ExplainReport: Report {
             for (set, chunks) in zip(sets, file.sets.map(\.chunks)) {
                 text += "\n\nchunks \(FileLocations.ranges(chunks)): " + set.text
             }
-            if file.sets.count > sets.count {
-                text +=
-                    "\n\nand \(file.sets.count - sets.count) more sets: martlet info \(file.path)"
-            }
+            text += file.groupsText(atMost: Self.setsPerFile)
+            let more = file.sets.count - sets.count + max(0, file.groups.count - Self.setsPerFile)
+            if more > 0 { text += "\n\nand \(more) more sets: martlet info \(file.path)" }
             return text
         }
     }
@@ -84,6 +89,7 @@ package struct ExplainReport: Report {
         let fields =
             switch content {
             case .set(let set): set.json
+            case .group(let group, let overview): overview.json(group)
             case .servers(let servers): JSON(["chunkservers": servers.map(\.json)])
             case .file(let file, let sets): file.json(sets: sets.map(\.json))
             }
@@ -151,7 +157,8 @@ private struct SetExplanation {
             "  \(set.chunks) chunks, \(Amounts.human(set.stored)) stored per replica", "",
             table(rows), "",
         ]
-        if !places.others.isEmpty {
+        lines += set.groups.map { "a column of " + overview.text($0) + "\n" }
+        if !places.others.isEmpty, set.groups.isEmpty {
             lines.append("not on:")
             lines += places.others.map {
                 "  \(overview.name(of: $0.disk)): \(overview.text($0.absence))"
@@ -178,6 +185,7 @@ private struct SetExplanation {
         return overview.json(set)
             + JSON([
                 "here_because": reasons, "not_on": others, "under_way": doing,
+                "groups": set.groups.map(overview.json),
             ])
     }
 }

@@ -25,6 +25,8 @@ package struct FileLocations {
     let overview: CellOverview
     /// The indices of the allocated chunks in each set, in ascending order of sets.
     let sets: [(set: SetStatus, chunks: [UInt32])]
+    /// The same for the groups of coded chunks.
+    let groups: [(group: GroupStatus, chunks: [UInt32])]
     /// Chunks in sets that were created after the overview was read.
     let unknown: [UInt32]
 
@@ -47,7 +49,9 @@ package struct FileLocations {
         let overview = try overview.loading(.named(ids), from: admin)
         self.overview = overview
         sets = ids.compactMap { id in overview.set(id).map { ($0, places[id] ?? []) } }
-        let known = Set(sets.map(\.set.id))
+        groups = try overview.groups(of: ids.filter { overview.set($0) == nil }, from: admin)
+            .compactMap { group in places[group.id].map { (group, $0) } }
+        let known = Set(sets.map(\.set.id) + groups.map(\.group.id))
         unknown = chunks.filter { !known.contains($0.set) }.map(\.chunk.index)
     }
 
@@ -55,7 +59,11 @@ package struct FileLocations {
     private var goal: Redundancy {
         sets.map { overview.goal(of: $0.set) }.min() ?? overview.cellGoal
     }
-    private var chunkCount: Int { sets.reduce(unknown.count) { $0 + $1.chunks.count } }
+    /// A chunk with several layers counts once.
+    private var chunkCount: Int {
+        Set(unknown + sets.flatMap(\.chunks) + groups.flatMap(\.chunks)).count
+    }
+    private var codedCount: Int { groups.reduce(0) { $0 + $1.chunks.count } }
     private var allChunks: UInt64 {
         (attributes.size + UInt64(Limits.chunk) - 1) / UInt64(Limits.chunk)
     }
@@ -84,9 +92,15 @@ package struct FileLocations {
                 + "(\(Amounts.human(attributes.size))), goal \(goal)",
         ]
         guard attributes.kind == .file else { return lines.joined(separator: "\n") }
-        var copies = "  \(chunkCount) of \(allChunks) chunks are allocated, in \(sets.count) sets"
+        var copies = "  \(chunkCount) of \(allChunks) chunks are allocated"
+        if !sets.isEmpty || groups.isEmpty { copies += ", in \(sets.count) sets" }
         if let fewestCopies { copies += "; at least \(fewestCopies) current replicas of each" }
         lines.append(copies)
+        if let spare = groups.map({ $0.group.spare() }).min() {
+            lines.append(
+                "  \(codedCount) chunks are coded, in \(groups.count) groups; "
+                    + (spare < 0 ? "some cannot be decoded" : "each can lose \(spare) more shards"))
+        }
         if let stored = storedEstimate {
             lines.append(
                 "  about \(Amounts.human(stored)) stored per replica, estimated from the disks' "
@@ -99,8 +113,12 @@ package struct FileLocations {
         return lines.joined(separator: "\n")
     }
 
+    func groupsText(atMost count: Int) -> String {
+        groups.prefix(count).map { "\n\nchunks \(Self.ranges($1)): " + overview.text($0) }.joined()
+    }
+
     package func text(_ show: NameStyle) -> String {
-        guard !sets.isEmpty else { return head(show) }
+        guard !sets.isEmpty else { return head(show) + groupsText(atMost: .max) }
         var rows = [["SET", "CHUNKS", "EPOCH"] + CellOverview.memberHead]
         for (set, chunks) in sets {
             for (index, row) in overview.memberRows(set).enumerated() {
@@ -108,7 +126,7 @@ package struct FileLocations {
                 rows.append((index == 0 ? first : ["", "", ""]) + row)
             }
         }
-        return head(show) + "\n\n" + table(rows)
+        return head(show) + "\n\n" + table(rows) + groupsText(atMost: .max)
     }
 
     fileprivate var setsJSON: [JSON] {
@@ -120,6 +138,7 @@ package struct FileLocations {
             "id": attributes.inode.rawValue, "path": path, "kind": "\(attributes.kind)",
             "size": attributes.size, "goal": goal.members, "chunks": chunkCount,
             "fewest_copies": fewestCopies, "stored_estimate": storedEstimate, "sets": sets,
+            "groups": groups.map { overview.json($0) + JSON(["file_chunks": $1]) },
         ])
     }
 

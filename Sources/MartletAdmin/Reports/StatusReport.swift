@@ -12,7 +12,7 @@ package struct StatusReport: PlainReport {
 
     private var status: CellStatus { overview.status }
     private var content: UInt64 { overview.summary.contentBytes }
-    private var redundancy: RedundancyReport { RedundancyReport(status, overview.operations) }
+    private var redundancy: RedundancyReport { RedundancyReport(overview) }
 
     package init(_ admin: Admin) throws(MartletError) {
         let overview = try admin.overview(with: [])
@@ -43,6 +43,7 @@ package struct StatusReport: PlainReport {
             sets.healthy == sets.total && status.masters.allSatisfy(\.isUp)
             && status.servers.allSatisfy(\.isUp)
             && total(\.scrub.damaged) + total(\.scrub.disputed) == 0 && restore.count == 0
+            && overview.coding.degradedCount == 0
         var rows = [["MASTER", "ADDRESS", "STATE", "DURABLE"]]
         for master in status.masters {
             rows.append([
@@ -68,6 +69,9 @@ package struct StatusReport: PlainReport {
         let ratio = self.ratio.map { Amounts.decimal($0, places: 2) } ?? "-"
         var notes = [overview.operations.pausedPlan, overview.maintenanceNote, restore.progress]
             .compactMap { $0 }
+        if overview.coding.isEnabled {
+            notes.append("stripes       \(Amounts.human(overview.coding.codedBytes)) are coded")
+        }
         if restore.count > 0 {
             notes.append("restore       files that lost data: \(restore.count) (see martlet fsck)")
         }
@@ -125,6 +129,7 @@ package struct StatusReport: PlainReport {
             "stored": total(\.stored), "content_stored": content,
             "trash": overview.strayBytes, "damaged": total(\.scrub.damaged),
             "disputed": total(\.scrub.disputed), "ratio": ratio,
+            "coded_bytes": overview.coding.codedBytes,
         ])
     }
 

@@ -10,7 +10,7 @@ package import Wire
 package struct StopReport: JSONConvertible {
     let overview: CellOverview
     package let servers: [ServerStatus]
-    /// The sets whose reads or writes would block.
+    /// The groups and sets whose reads or writes would block.
     private let problems: [StopProblem]
 
     package init(
@@ -19,9 +19,19 @@ package struct StopReport: JSONConvertible {
         let overview = try overview.loading(.on(servers), from: source)
         self.overview = overview
         self.servers = servers
-        problems = StopCheck.problems(
-            stopping: Set(servers.flatMap(\.disks).map(\.disk)),
-            sets: overview.sets.map(\.configuration), isSound: overview.isSound)
+        let disks = Set(servers.flatMap(\.disks).map(\.disk))
+        let groups = overview.groups.filter { group in
+            group.stripes > 0 && group.spare(without: disks) < 0
+                && group.columns.contains { disks.contains($0.disk) }
+        }
+        problems =
+            groups.map {
+                StopProblem(
+                    set: $0.id, left: $0.spare(without: disks) + $0.code.data, needed: $0.code.data)
+            }
+            + StopCheck.problems(
+                stopping: disks, sets: overview.sets.filter(\.groups.isEmpty).map(\.configuration),
+                isSound: overview.isSound)
     }
 
     /// Retries for two seconds, because a new leader has not yet heard from every server.
@@ -43,9 +53,12 @@ package struct StopReport: JSONConvertible {
     /// Why the servers cannot be stopped; nil if they can.
     package var problem: String? {
         problems.first.map { problem in
-            "without \(servers.names), set \(problem.set) would have \(problem.left) intact "
-                + "replicas but needs \(problem.needed) (\(problems.count) sets are affected): "
-                + "check martlet health, or drain the servers first"
+            let (kind, parts) =
+                overview.set(problem.set) == nil ? ("group", "shards") : ("set", "replicas")
+            return
+                "without \(servers.names), \(kind) \(problem.set) would have \(problem.left) "
+                + "intact \(parts) but needs \(problem.needed) (\(problems.count) sets are "
+                + "affected): check martlet health, or drain the servers first"
         }
     }
 

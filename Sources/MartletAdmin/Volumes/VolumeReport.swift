@@ -7,24 +7,47 @@ package import Wire
 
 package struct VolumeReport: Report {
     private let volumes: [VolumeStatus]
+    private let coding: [VolumeID: VolumeCodingStatus]
 
-    package init(_ volumes: [VolumeStatus]) {
+    package init(_ volumes: [VolumeStatus], coding: [VolumeCodingStatus] = []) {
         self.volumes = volumes.sorted { $0.path.lexicographicallyPrecedes($1.path) }
+        self.coding = Dictionary(coding.map { ($0.volume, $0) }) { $1 }
     }
-    package init(_ service: VolumeService) throws(MartletError) {
-        self.init(try service.list().volumes)
+    /// Without `volumes`, it lists all.
+    package init(_ service: VolumeService, _ volumes: [VolumeStatus]? = nil) throws(MartletError) {
+        let volumes = if let volumes { volumes } else { try service.list().volumes }
+        self.init(volumes, coding: try service.coding(of: volumes.map(\.volume.id))?.volumes ?? [])
     }
 
     package func text(_ show: NameStyle) -> String {
         guard !volumes.isEmpty else { return "no volumes" }
-        let head = [
+        let hasCodes = coding.values.contains { $0.code != nil || $0.codedBytes > 0 }
+        var head = [
             "VOLUME", "USED", "FILES", "GOAL", "SNAPSHOTS", "SCHEDULE", "DELETED", "KEPT",
             "METADATA", "STATE",
         ]
-        return table([head] + volumes.map { [show($0.path.name)] + $0.columns })
+        if hasCodes { head.insert(contentsOf: ["CODE", "CODED"], at: 4) }
+        let rows = volumes.map { volume in
+            let own = coding[volume.volume.id]
+            var row = [show(volume.path.name)] + volume.columns + [volume.stateText(own)]
+            if hasCodes { row.insert(contentsOf: own?.columns ?? ["-", "-"], at: 4) }
+            return row
+        }
+        return table([head] + rows)
     }
 
-    package var json: JSON { JSON(["schema": 1, "volumes": volumes.map(\.json)]) }
+    package var json: JSON {
+        JSON(["schema": 1, "volumes": volumes.map { $0.json(coding[$0.volume.id]) }])
+    }
+}
+
+extension VolumeCodingStatus {
+    fileprivate var columns: [String] {
+        [
+            code.map { "\($0) after \(Amounts.duration(UInt64(coldAfterSeconds)))" } ?? "-",
+            Amounts.human(codedBytes),
+        ]
+    }
 }
 
 extension VolumeStatus {
@@ -43,7 +66,7 @@ extension VolumeStatus {
             "\(goal)",
             "\(snapshots)" + (snapshotBytes > 0 ? " (\(Amounts.human(snapshotBytes)))" : ""),
             schedule.isEmpty ? "-" : schedule.joined(separator: ", "), Amounts.human(deleted.bytes),
-            Amounts.duration(UInt64(keepDeletedSeconds)), metadataText, stateText,
+            Amounts.duration(UInt64(keepDeletedSeconds)), metadataText,
         ]
     }
 
@@ -54,7 +77,7 @@ extension VolumeStatus {
             + (metadata.limit.map { " of \(Amounts.human($0))" } ?? "")
     }
 
-    private var stateText: String {
+    fileprivate func stateText(_ coding: VolumeCodingStatus?) -> String {
         guard volume.state == .active else {
             return "\(volume.state)" + (awaited.map { ", waiting for client \($0)" } ?? "")
         }
@@ -73,10 +96,11 @@ extension VolumeStatus {
         case let bytes? where bytes > 0: parts.append("\(Amounts.human(bytes)) to move")
         default: break
         }
+        if let obstacle = coding?.obstacle { parts.append("but \(obstacle.text)") }
         return parts.joined(separator: ", ")
     }
 
-    fileprivate var json: JSON {
+    fileprivate func json(_ coding: VolumeCodingStatus?) -> JSON {
         let mirror = volume.mirror.map { mirror in
             JSON([
                 "receiving": mirror.receiver != .none,
@@ -85,7 +109,8 @@ extension VolumeStatus {
             ])
         }
         return JSON([
-            "id": path.name, "state": "\(volume.state)", "text": stateText, "bytes": used.bytes,
+            "id": path.name, "state": "\(volume.state)", "text": stateText(coding),
+            "bytes": used.bytes,
             "files": used.files, "quota_bytes": quota.bytes, "quota_files": quota.files,
             "goal": goal, "own_goal": volume.settings.goal, "bytes_to_move": movingBytes,
             "snapshots": snapshots, "snapshot_bytes": snapshotBytes,
@@ -96,5 +121,11 @@ extension VolumeStatus {
             "metadata_bytes": metadata.total, "metadata_limit_bytes": metadata.limit,
             "snapshot_metadata_bytes": metadata.history, "deleted_metadata_bytes": metadata.deleted,
         ])
+            + JSON([
+                "code": coding?.code?.description, "coded_bytes": coding?.codedBytes ?? 0,
+                "own_code": coding?.options.code.map { $0?.description ?? "none" },
+                "cold_after_seconds": coding?.coldAfterSeconds
+                    ?? CodingOptions.defaultColdAfterSeconds,
+            ])
     }
 }

@@ -142,13 +142,3 @@ struct ArchivePlacement: Sendable {
         cell.cluster.mayBeLost(set, after: Self.outage, now: cell.now)
     }
 }
-
-extension PeerAddress {
-    /// Compares host names too, because `machine` may be empty in a master's address.
-    fileprivate func sharesHost(with other: PeerAddress) -> Bool {
-        func host(_ text: String) -> Substring {
-            text[..<(text.lastIndex(of: ":") ?? text.endIndex)]
-        }
-        return !machine.isEmpty && machine == other.machine || host(network) == host(other.network)
-    }
-}

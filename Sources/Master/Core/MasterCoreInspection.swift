@@ -3,7 +3,7 @@
 package import Base
 package import Consensus
 import FileTree
-import MasterState
+package import MasterState
 package import Node
 import Store
 package import Supervisor
@@ -20,6 +20,7 @@ extension MasterCore {
     /// The last applied slot, and the log format as of that slot.
     package var applied: Slot { paxos?.delivered ?? .none }
     package var format: UInt16 { context.metadata.format }
+    package var metadata: MasterState { context.metadata }
     /// A hash of the metadata. It is equal on all masters that have applied the same slots.
     package var stateDigest: Digest { context.metadata.digest() }
     /// The durable checkpoints, newest first.
@@ -28,9 +29,14 @@ extension MasterCore {
     package var indexFault: String? { leader?.supervisor.indexFault(context) }
     /// The monitoring view of the cell; nil on a follower.
     package var report: CellReport? { leader.map { CellReport($0, local, context) } }
-    /// Whether the cell has ever had a volume; if so, peers of older releases are refused. The
-    /// getter is mutating because a nonmutating one would copy the whole core in every turn.
-    var hasVolumes: Bool { @inline(never) mutating get { context.metadata.tree.hasVolumes } }
+    /// Peers without this feature are refused. The getter is mutating because a nonmutating one
+    /// would copy the whole core in every turn.
+    var requiredFeature: Feature {
+        @inline(never) mutating get {
+            guard context.metadata.tree.hasVolumes else { return .basics }
+            return context.metadata.tree.hasCodes ? .coding : .volumes
+        }
+    }
 
     /// Acts as if a client of the set had reported these servers as unreachable.
     package mutating func movePrimary(of set: SetID, awayFrom servers: Set<ServerID>) {

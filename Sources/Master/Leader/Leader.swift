@@ -98,6 +98,8 @@ struct Leader: Sendable {
         case (.archive, _): archiver.resume(now: context.now)
         case (.schedule(let volume), let outcome?):
             volumes.finishSchedule(of: volume, outcome, &context)
+        case (.coldBarrier(let volume), let outcome?):
+            volumes.finishColdBarrier(of: volume, outcome, now: context.now)
         case (.tick, .some), (.skipRestore, .some), (.eviction, .some):
             sharing.recordExpiries(sessions, context)
             let expired = sessions.takeExpired(context) { sharing.sessions + volumes.sessions }

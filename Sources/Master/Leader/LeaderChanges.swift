@@ -141,6 +141,9 @@ extension Leader {
             let neighbour = below?.chunk.inode == file ? below?.set : nil
             let set = chooseSet(file, near: neighbour, session, &context)
             change = .volume(.overlay(file, index: index, set: set ?? SetID.none))
+        case .volume(.beginEncoding(let layer, _)):
+            change = .volume(
+                .beginEncoding(layer, group: supervisor.chooseGroup(for: layer, &context)))
         default: break
         }
         return .client(

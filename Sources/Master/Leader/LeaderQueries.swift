@@ -302,7 +302,7 @@ extension Leader {
             return .outcome(.extended(revalidate(files: files, by: session, context)))
         case .volume(let query):
             let key = context.metadata.keys.key(queued.address.key)
-            return try volumes.answer(query, by: session, key, supervisor.cluster, context)
+            return try volumes.answer(query, by: session, key, &supervisor, context)
         case .statistics:
             let statistics = supervisor.cluster.servers.statistics(context)
             return statistics.map { .statistics($0) } ?? .outcome(.retry)

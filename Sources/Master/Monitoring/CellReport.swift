@@ -79,6 +79,12 @@ package struct CellReport {
         case .restoreLosses(let cursor):
             .restoreLosses(leader.audit.losses(after: cursor, in: metadata))
         case .space: .space(volumes.spaceFacts(local.resources))
+        case .coding:
+            .coding(
+                CodingReplies(
+                    jobs: leader.volumes.jobs, supervisor: leader.supervisor, context: context
+                ).facts)
+        case .groups(let sets): .groups(cluster.groups(of: sets))
         case .summary: .summary(cluster.summary)
         case .archive: .archive(ArchiveStatus(metadata, at: context.logTime))
         case .sets(let selection, let last): cluster.selectedSets(selection, after: last)
@@ -259,6 +265,8 @@ package struct CellReport {
             Measure(.fileBytes, counts.fileBytes), Measure(.sessions, counts.sessions),
             Measure(.rights, UInt64(locks.directories)), Measure(.locks, UInt64(locks.locks)),
             Measure(.repairBytes, operations.repairBytes), Measure(.copyRate, operations.copyRate),
+            Measure(.codedBytes, metadata.tree.stripes.bytes),
+            Measure(.rebuildBytes, leader.supervisor.groups.missingBytes),
             Measure(.drops, UInt64(metadata.tree.chunks.pendingCounts.drops)),
             Measure(.archiveLag, UInt64(ArchiveStatus(metadata, at: context.logTime).lagSeconds)),
         ]

@@ -188,7 +188,12 @@ package struct RestoreAudit: Sendable {
                 set: place.set, chunk: place.chunk, length: file.length(of: place.chunk),
                 lostTruncations: min(known, end - 1) + 1..<end)
         }
-        unsent += file.allLayers.map { layer in
+        for layer in file.allLayers where layer.stripe != nil {
+            unsent += layer.parts.map {
+                ChunkProbe(set: $0.set, chunk: $0.chunk, length: 0, lostTruncations: end..<end)
+            }
+        }
+        unsent += file.allLayers.filter { $0.stripe == nil }.map { layer in
             let known = layer.bounds.truncation &- metadata.restore.truncationStep
             return ChunkProbe(
                 set: layer.set, chunk: layer.chunk, length: layer.bounds.length,
@@ -242,7 +247,7 @@ package struct RestoreAudit: Sendable {
     private func judge(_ file: RestoredFile) -> Finding {
         var finding = judgeLive(file)
         guard finding.verdict != .lost, finding.verdict != .unchecked else { return finding }
-        let found = file.historical.map { results[$0.layer.chunk] ?? .unknown }
+        let found = file.historical.map { presence(of: $0.layer) }
         if let index = found.firstIndex(where: { $0 == .destroyed || $0 == .absent }) {
             (finding.verdict, finding.isHistorical) = (.lost, true)
             finding.chunk = file.historical[index].layer.chunk
@@ -250,6 +255,15 @@ package struct RestoreAudit: Sendable {
             finding.verdict = .unchecked
         }
         return finding
+    }
+
+    /// A stripe needs k of its shards (E16).
+    private func presence(of layer: ChunkLayer) -> ChunkPresence {
+        let found = layer.parts.map { results[$0.chunk] ?? .unknown }
+        guard let code = layer.stripe?.code else { return found[0] }
+        let gone = found.count { $0 == .destroyed || $0 == .absent }
+        if gone > code.parity { return .destroyed }
+        return found.count { $0 != .unknown } - gone >= code.data ? .partial : .unknown
     }
 
     private func judgeLive(_ file: RestoredFile) -> Finding {
@@ -262,7 +276,7 @@ package struct RestoreAudit: Sendable {
         }
         if chunks.isEmpty { return finding(file.isHidden ? .hidden : .intact) }
         // A layer may be sparse but is never empty, so an absent layer is lost.
-        let layers = file.layers.map { results[$0.chunk] ?? .unknown }
+        let layers = file.layers.map(presence)
         if let index = layers.firstIndex(where: { $0 == .destroyed || $0 == .absent }) {
             return finding(.lost, at: found.count + index)
         }

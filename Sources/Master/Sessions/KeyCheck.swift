@@ -234,7 +234,8 @@ extension MasterState {
         switch query {
         case .admin: return .notPermitted
         // `VolumeReport` omits the volumes that the key does not manage.
-        case .read(.volume(.volumes)), .read(.volume(.volumeDetails)), .read(.volume(.volumeAt)):
+        case .read(.volume(.volumes)), .read(.volume(.volumeDetails)), .read(.volume(.volumeAt)),
+            .read(.volume(.coding)):
             return key.managesVolumes ? nil : .notPermitted
         case .read(.volume(.snapshots(let id))) where key.managesVolumes,
             .read(.volume(.snapshotDetails(let id))) where key.managesVolumes:

@@ -30,7 +30,7 @@ struct PermitIssuer: Sendable {
             // A frozen chunk's ID does not identify its files. Use the rights on the queried file.
             let rights =
                 context.metadata.tree.rights(on: chain.layout.inode, with: key, by: session) ?? []
-            let frozen = chain.frozen.prefix(Permit.most - 1).map {
+            let frozen = chain.frozen.flatMap(\.parts).prefix(Permit.most - 1).map {
                 sign(rights.subtracting(.write), on: $0, key, session, context)
             }
             return .permitted(

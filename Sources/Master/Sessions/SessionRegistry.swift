@@ -31,8 +31,8 @@ struct SessionRegistry: Sendable {
     }
 
     /// Nil until the session has been opened or renewed under this leader.
-    func supportsVolumes(_ session: SessionID) -> Bool? {
-        versions[session].map { $0 >= Feature.volumes.version }
+    func supports(_ feature: Feature, _ session: SessionID) -> Bool? {
+        versions[session].map { $0 >= feature.version }
     }
 
     /// Records a session's host and protocol version. Logs an event for a join token.

@@ -88,7 +88,8 @@ struct LostWriters: Sendable {
             // Clients have registered their writers since the release that introduced volumes.
             let isKnown =
                 session > lastInherited
-                ? sessions.supportsVolumes(session) != false : polls[session]?.isRegistered == true
+                ? sessions.supports(.volumes, session) != false
+                : polls[session]?.isRegistered == true
             let open = writers.files(of: session)
             guard isKnown, open.count <= AbandonedFiles.listLength,
                 let delegated = context.metadata.tree.entries(

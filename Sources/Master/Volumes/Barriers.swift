@@ -14,10 +14,11 @@ import FileTree
 import Wire
 
 struct Barriers: Sendable {
-    /// The request or the snapshot schedule that needs a barrier.
+    /// The request, the snapshot schedule or the coded volume that needs a barrier.
     enum Owner: Hashable, Sendable {
         case request(SessionID, RequestNumber)
         case schedule(VolumeID)
+        case cold(VolumeID)
     }
     private enum Phase: Equatable, Sendable {
         /// The barrier waits for these holders of write leases to confirm a flush.
@@ -75,10 +76,8 @@ struct Barriers: Sendable {
     var wakeTime: Instant { attempts.lazy.map { $0.deadline }.min() ?? Instant(nanoseconds: .max) }
     var isIdle: Bool { attempts.isEmpty && unnotified.isEmpty }
     var sessions: [SessionID] { (Array(wanted.keys) + sent.keys).sorted() }
-    /// The volumes whose scheduled snapshot can be proposed.
-    var preparedSchedules: [VolumeID] {
-        attempts.filter { !$0.delays && $0.owner == .schedule($0.key.volume) }.map { $0.key.volume }
-    }
+    /// The owners whose change can be proposed.
+    var prepared: [Owner] { attempts.filter { !$0.delays }.map { $0.owner } }
 
     func contains(_ owner: Owner) -> Bool { keys[owner] != nil }
     /// Whether the owner's change must not be proposed yet.

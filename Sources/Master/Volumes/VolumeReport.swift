@@ -58,8 +58,8 @@ struct VolumeReport {
     /// The layers of a chunk, with the locations of their sets.
     func chain(of file: InodeID, index: UInt32) throws(FileError) -> ChunkChain {
         var chain = try metadata.tree.chain(of: file, index: index)
-        chain.layout.sets = Set(chain.layers.prefix(Self.chainSets).map(\.set)).sorted()
-            .compactMap { servers.locate($0, context) }
+        let sets = chain.layers.prefix(Self.chainSets).flatMap(\.parts).map(\.set)
+        chain.layout.sets = Set(sets).sorted().compactMap { servers.locate($0, context) }
         return chain
     }
 
@@ -68,6 +68,8 @@ struct VolumeReport {
         let tree = metadata.tree
         switch query {
         case .chain(let file, let index): return .chain(try chain(of: file, index: index))
+        case .stripe(let layer):
+            return .isInUse(tree.holds(layer.stripe?.id ?? .none, of: layer.chunk, in: layer.set))
         case .deleted(let path, let first):
             let page = metadata.deletedFiles(in: DeletedScope(), for: session).entries(
                 at: path, from: first)

@@ -10,13 +10,14 @@ import Wire
 struct VolumeScheduler: Sendable {
     private var barriers = Barriers()
     private var schedules = ScheduleTimer()
+    private var coldBarriers = ScheduleTimer()
     private var refreshes = RefreshReview()
     private var steps = StepTimer()
     private var expiries = ExpiryQueue()
     @Indirect private(set) var jobs = LayerJobs()
 
     var wakeTime: Instant {
-        let wake = min(barriers.wakeTime, schedules.wakeTime)
+        let wake = min(barriers.wakeTime, schedules.wakeTime, coldBarriers.wakeTime)
         return min(wake, steps.wakeTime ?? wake, jobs.wakeTime ?? wake)
     }
     var sessions: [SessionID] { barriers.sessions }
@@ -26,16 +27,26 @@ struct VolumeScheduler: Sendable {
     // MARK: Requests
 
     mutating func answer(
-        _ query: VolumeQuery, by session: SessionID, _ key: ClientKey?, _ cluster: LiveCluster,
-        _ context: MasterContext
+        _ query: VolumeQuery, by session: SessionID, _ key: ClientKey?,
+        _ supervisor: inout Supervisor, _ context: MasterContext
     ) throws(FileError) -> MetadataReply {
         switch query {
         case .flushed(let volume):
             barriers.confirmFlush(of: volume, by: session, context.metadata.tree)
             return .outcome(.done)
-        case .jobs(let declined): return .volume(jobs.answer(declined: declined, cluster, context))
+        case .jobs(let declined):
+            return .volume(jobs.answer(declined: declined, &supervisor, context))
+        case .coding(let volumes):
+            let replies = CodingReplies(jobs: jobs, supervisor: supervisor, context: context)
+            return .volume(.coding(replies.report(on: volumes, for: key)))
+        case .undecodable(let first):
+            let page = context.metadata.tree.codedFiles(from: first) {
+                [groups = supervisor.groups] in
+                !groups.isReadable($0)
+            }
+            return .volume(.paths(page.paths, next: page.next))
         default:
-            return try VolumeReport(jobs, cluster.servers, context, for: key)
+            return try VolumeReport(jobs, supervisor.cluster.servers, context, for: key)
                 .answer(query, by: session)
         }
     }
@@ -118,16 +129,13 @@ struct VolumeScheduler: Sendable {
     {
         switch change {
         case .create where !context.metadata.tree.hasVolumes:
-            for server in context.metadata.cluster.serverRecords
-            where context.isOlder(.server(server.id), than: .volumes) {
-                return .refused(Refusal(.olderServer, UInt64(server.id.rawValue)))
+            return refusal(toRequire: .volumes, sessions, context)
+        case .setCoding(let volume, let options):
+            if let refusal = context.metadata.refusal(of: options, for: volume) {
+                return .refused(refusal)
             }
-            let all = context.metadata.sessions.views.map(\.id)
-            if let older = all.first(where: { sessions.supportsVolumes($0) == false }) {
-                return .refused(Refusal(.olderClient, older.rawValue))
-            }
-            // A client's version is unknown until it renews its session with this leader.
-            return all.contains { sessions.supportsVolumes($0) == nil } ? .retry : nil
+            let isFirst = options.ownCode != nil && !context.metadata.tree.hasCodes
+            return isFirst ? refusal(toRequire: .coding, sessions, context) : nil
         case .remove(let volume):
             let table = context.metadata.tree.volumes
             let hadGoal = table[volume]?.goalBarrier ?? .none != .none
@@ -137,6 +145,22 @@ struct VolumeScheduler: Sendable {
             return .refused(Refusal(.layersTooDeep, 0))
         default: return nil
         }
+    }
+
+    /// Names a server or a client that the cell would refuse once it requires the feature.
+    private func refusal(
+        toRequire feature: Feature, _ sessions: SessionRegistry, _ context: MasterContext
+    ) -> Outcome? {
+        for server in context.metadata.cluster.serverRecords
+        where context.isOlder(.server(server.id), than: feature) {
+            return .refused(Refusal(.olderServer, UInt64(server.id.rawValue)))
+        }
+        let all = context.metadata.sessions.views.map(\.id)
+        if let older = all.first(where: { sessions.supports(feature, $0) == false }) {
+            return .refused(Refusal(.olderClient, older.rawValue))
+        }
+        // A client's version is unknown until it renews its session with this leader.
+        return all.contains { sessions.supports(feature, $0) == nil } ? .retry : nil
     }
 
     /// Names the late client in the outcome of a request. It must precede `didApply`.
@@ -161,7 +185,8 @@ struct VolumeScheduler: Sendable {
         // Recall the new lease, because a barrier began to pause writes after it was proposed.
         case .acquire(let volume, _, _) where barriers.withholds(volume, context.metadata.tree):
             barriers.notify([session])
-        case .snapshot, .configure, .reapplyGoal, .mirror, .create, .schedule, .limitMetadata:
+        case .snapshot, .configure, .reapplyGoal, .mirror, .create, .schedule, .limitMetadata,
+            .setCoding:
             barriers.finish(.request(session, number))
             schedules.expedite(after: change)
         default: break
@@ -196,7 +221,7 @@ struct VolumeScheduler: Sendable {
         return barriers.takeRecalls(of: session, context.metadata.tree, now: context.now)
     }
 
-    /// Notifies the writers, and proposes the scheduled snapshots whose barrier is ready.
+    /// Notifies the writers, and proposes the scheduled snapshots and cold barriers that are ready.
     mutating func advanceBarriers(
         _ requests: RequestPipeline, _ permits: PermitIssuer, _ sharing: inout Sharing,
         _ context: inout MasterContext
@@ -205,7 +230,12 @@ struct VolumeScheduler: Sendable {
             context.metadata.tree, proposed: requests.lastProposed, applied: requests.lastApplied,
             now: context.now)
         sharing.notify(barriers.takeUnnotified())
-        for volume in barriers.preparedSchedules
+        let prepared = barriers.prepared
+        for case .cold(let volume) in prepared
+        where !context.proposals.isPending(.coldBarrier(volume)) {
+            context.submit(.coldBarrier(volume), for: .coldBarrier(volume))
+        }
+        for case .schedule(let volume) in prepared
         where !context.proposals.isPending(.schedule(volume)) {
             // The secret keeps snapshot identities unique among cells with the same random seed.
             let digest = Digest(
@@ -228,6 +258,7 @@ struct VolumeScheduler: Sendable {
         jobs.advance(&context)
         let isCheckDue = schedules.takeCheck(now: context.now)
         if hasRoom { beginSchedules(context) } else { schedules.cancelRound() }
+        if context.metadata.tree.hasCodes { beginColdBarriers(&context) }
         expiries.isShortOfMemory = resources.needsMemory
         if isCheckDue, isScoped { expiries.scan(context.metadata.tree, at: context.date) }
         if context.metadata.tree.hasSteps || !expiries.isEmpty
@@ -280,6 +311,28 @@ struct VolumeScheduler: Sendable {
             })
         for volume in batch {
             barriers.begin(.schedule(volume), in: volume, tree, now: context.now)
+        }
+    }
+
+    /// The context is `inout` only to avoid its copy.
+    private mutating func beginColdBarriers(_ context: inout MasterContext) {
+        guard coldBarriers.isBatchDue(now: context.now) else { return }
+        let (tree, time) = (context.metadata.tree, context.logTime)
+        let batch = coldBarriers.takeBatch(
+            now: context.now, due: { tree.volumes.dueForColdBarrier(at: time) },
+            where: { [barriers] id in
+                !barriers.contains(.cold(id)) && tree.volumes[id]?.cold.due ?? .latest <= time
+            })
+        for volume in batch { barriers.begin(.cold(volume), in: volume, tree, now: context.now) }
+    }
+
+    /// A barrier that a client has delayed is repeated later. Its data only stays in replicas.
+    mutating func finishColdBarrier(of volume: VolumeID, _ outcome: Outcome, now: Instant) {
+        barriers.finish(.cold(volume))
+        if outcome == .done {
+            coldBarriers.succeed(volume)
+        } else {
+            _ = coldBarriers.fail(volume, now: now)
         }
     }
 

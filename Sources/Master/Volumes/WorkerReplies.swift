@@ -1,4 +1,5 @@
-// Connects `LayerJobs` with the leader's turns and with the queries of the layer workers.
+// Connects `LayerJobs` and the supervisor's rebuilds with the leader's turns, and with the requests
+// of the layer workers.
 
 import Base
 import FileTree
@@ -11,26 +12,50 @@ extension LayerJobs {
     mutating func advance(_ context: inout MasterContext) {
         let changes = context.metadata.tree.layers.changeCount
         guard isDue(changes: changes, cellGoal: context.goal, now: context.now) else { return }
-        step(Self.inspector(context), now: context.now)
+        step(ChainInspector(context), now: context.now)
     }
 
-    mutating func answer(declined: [LayerJob], _ cluster: LiveCluster, _ context: MasterContext)
-        -> VolumeReply
-    {
-        let inspector = Self.inspector(context)
+    /// Rebuilds come first, and continue while the archive lags (A3).
+    mutating func answer(
+        declined: [LayerJob], _ supervisor: inout Supervisor, _ context: MasterContext
+    ) -> VolumeReply {
+        let inspector = ChainInspector(context)
         decline(declined, inspector, now: context.now)
+        if let job = supervisor.groups.takeRebuild(failed: declined, context) {
+            return .jobs([job], isSweeping: true)
+        }
         guard !context.metadata.archive.pausesMerges(at: context.metadata.time) else {
             return .jobs([], isSweeping: false)
         }
+        let (cluster, groups) = (supervisor.cluster, supervisor.groups)
+        var random = context.random
         let found = take(inspector, now: context.now) {
-            cluster.configuration(ofServing: $0) != nil
+            context.metadata.tree.stripes[$0] == nil
+                ? cluster.configuration(ofServing: $0) != nil : groups.isReadable($0)
+        } hasGroup: {
+            groups.chooseGroup($0, length: $1, random: &random, cluster, context) != nil
         }
         return .jobs(found.jobs, isSweeping: found.hasMore)
     }
+}
 
-    @inline(never) private static func inspector(_ context: MasterContext) -> ChainInspector {
-        ChainInspector(context.metadata.tree, cellGoal: context.goal) {
+extension ChainInspector {
+    @inline(never) fileprivate init(_ context: MasterContext) {
+        self.init(context.metadata.tree, cellGoal: context.goal) {
             [cluster = context.metadata.cluster] in cluster.set($0)?.configuration.goal ?? 0
         }
+    }
+}
+
+extension Supervisor {
+    /// The group for an encoding of the layer; none if it needs no encoding, or no group has room.
+    @inline(never) func chooseGroup(for id: ChunkID, _ context: inout MasterContext) -> SetID {
+        guard let layer = context.metadata.tree.frozenLayer(id),
+            let code = ChainInspector(context).wantedCode(of: id)
+        else { return .none }
+        var random = context.random
+        defer { context.random = random }
+        return groups.chooseGroup(
+            code, length: layer.bounds.length, random: &random, cluster, context) ?? .none
     }
 }

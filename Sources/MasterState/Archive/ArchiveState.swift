@@ -24,7 +24,7 @@ extension ArchiveChunk {
     }
 }
 
-/// A layer that was bypassed in a slot that is not archived yet (A4).
+/// A layer that was bypassed or moved in a slot that is not archived yet (A4).
 struct PinnedLayer: Keyed, Sendable {
     let key: ChunkID
     let slot: Slot
@@ -98,8 +98,14 @@ package struct ArchiveState: Sendable {
     /// Pins the layers that a bypass has skipped. That includes those which it has not released,
     /// because the removal of a snapshot may release them before the bypass is archived (A4).
     mutating func pinLayers(of change: Change, in slot: Slot) {
-        guard isEnabled, case .volume(.bypass(let bypass)) = change else { return }
-        for layer in bypass.skipped { pins.insert(PinnedLayer(key: layer, slot: slot)) }
+        guard case .volume(.bypass(let bypass)) = change else { return }
+        for layer in bypass.skipped { pin(layer, in: slot) }
+        if bypass.stripe != .none { pin(ChunkID(shardOf: bypass.stripe, in: .none), in: slot) }
+    }
+
+    /// Keeps a chunk, or all shards of its stripe, until the slot is archived.
+    mutating func pin(_ chunk: ChunkID, in slot: Slot) {
+        if isEnabled { pins.insert(PinnedLayer(key: chunk.pin, slot: slot)) }
     }
 
     /// Returns the chunks to delete, or nil if the step does not fit the state.

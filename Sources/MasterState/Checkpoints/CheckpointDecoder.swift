@@ -79,7 +79,8 @@ package struct CheckpointDecoder: Sendable {
             .drop, .lock, .reservation, .settings, .volumeCounters, .volume, .label, .lease,
             .conversion, .pendingDirectory, .volumeSnapshot, .inodeRow, .nameRow, .contentRow,
             .frozenChunk, .reference, .deletedName, .volumeSupplement, .snapshotOrigin, .claim,
-            .concurrentConversion, .conversionVisit, .linkConflict, .volumeNotes:
+            .concurrentConversion, .conversionVisit, .linkConflict, .volumeNotes, .volumeCoding,
+            .codingSettings, .layerStamp, .stripeGroup, .stripe, .encoding:
             try tree.read(item, &reader)
         case .session:
             session = try state.sessions.readSession(&reader)

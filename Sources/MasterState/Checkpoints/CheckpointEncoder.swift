@@ -73,7 +73,8 @@ package struct CheckpointEncoder: Sendable {
             .drop, .lock, .reservation, .settings, .volumeCounters, .volume, .label, .lease,
             .conversion, .pendingDirectory, .volumeSnapshot, .inodeRow, .nameRow, .contentRow,
             .frozenChunk, .reference, .deletedName, .volumeSupplement, .snapshotOrigin, .claim,
-            .concurrentConversion, .conversionVisit, .linkConflict, .volumeNotes:
+            .concurrentConversion, .conversionVisit, .linkConflict, .volumeNotes, .volumeCoding,
+            .codingSettings, .layerStamp, .stripeGroup, .stripe, .encoding:
             tree.encodeNext(into: &writer)
         case .session, .reply: encodeSession()
         case .server: writer.walk(state.cluster.servers) { $1.encode(into: &$0) }

@@ -148,7 +148,7 @@ package struct ClusterMap: Sendable {
     func note(_ kind: CellEvent.Kind, of server: ServerID, _ events: inout EventLog) {
         events.note(kind, UInt64(server.rawValue), servers[server]?.name ?? "")
     }
-    private func note(_ kind: CellEvent.Kind, on disk: DiskID, _ events: inout EventLog) {
+    func note(_ kind: CellEvent.Kind, on disk: DiskID, _ events: inout EventLog) {
         if let server = disks[disk]?.server { note(kind, of: server, &events) }
     }
     func require(_ server: ServerID) throws(Refusal) {
@@ -237,9 +237,8 @@ package struct ClusterMap: Sendable {
         guard isMemberList(members), members.contains(primary), goal <= Limits.volumeGoal else {
             return .conflict
         }
-        lastSet += 1
         var configuration = SetConfiguration(
-            set: SetID(rawValue: lastSet), epoch: Epoch.none.next, primary: primary,
+            set: takeSetID(), epoch: Epoch.none.next, primary: primary,
             members: members, minMembers: minMembers)
         configuration.goal = goal
         setTable.put(
@@ -249,6 +248,21 @@ package struct ClusterMap: Sendable {
                 chunks: 0))
         return .set(configuration)
     }
+
+    mutating func takeSetID() -> SetID {
+        lastSet += 1
+        return SetID(rawValue: lastSet)
+    }
+
+    mutating func createColumn(on disk: DiskID) -> SetID {
+        guard case .set(let new) = createSet([disk], disk, 1, goal: 1), var record = set(new.set)
+        else { preconditionFailure("the disk of a column is registered") }
+        (record.isFull, record.isColumn) = (true, true)
+        setTable.put(record)
+        return new.set
+    }
+
+    mutating func removeSet(_ id: SetID) { setTable.remove(id) }
 
     private func isMemberList(_ members: [DiskID]) -> Bool {
         !members.isEmpty && members.count <= Limits.members
@@ -264,7 +278,7 @@ package struct ClusterMap: Sendable {
         var old = record.configuration
         let enforcedGoal = enforcedGoal.map(old.goal(or:))
         // An empty set may give up its fixed goal (V12).
-        if record.chunks == 0, configuration.goal == 0 { old.goal = 0 }
+        if record.chunks == 0, !record.isColumn, configuration.goal == 0 { old.goal = 0 }
         if configuration.minMembers == enforcedGoal?.minMembers {
             old.minMembers = configuration.minMembers
         }
@@ -351,9 +365,9 @@ package struct ClusterMap: Sendable {
     }
 
     mutating func reopen(_ set: SetID) -> Outcome {
-        guard loss(of: set) == nil, setTable.setFull(set, false), let record = setTable[set] else {
-            return .conflict
-        }
+        guard loss(of: set) == nil, setTable.isColumn(set) == false, setTable.setFull(set, false),
+            let record = setTable[set]
+        else { return .conflict }
         return .set(record.configuration)
     }
 
@@ -369,7 +383,7 @@ package struct ClusterMap: Sendable {
     /// which chose the set earlier. A journal's choice stands even if the set has filled since.
     /// The leader's choice must have the file's fixed `goal`, which may have changed since (V12).
     func accepts(_ count: Int, in set: SetID, goal: UInt8, isReplay: Bool) -> Bool {
-        if isReplay { return setTable.contains(set) }
+        if isReplay { return setTable.isColumn(set) == false }
         guard set != SetID(rawValue: 0) else { return false }
         return setTable.accepts(count, in: set, goal: goal)
     }
@@ -401,11 +415,11 @@ package struct ClusterMap: Sendable {
         let configuration = try SetConfiguration(from: &reader)
         let incarnations: [Incarnation] = try reader.get(atMost: Limits.members)
         let flags = try reader.read(UInt8.self)
-        guard flags < 8 else { throw .invalid(field: "flags of a set", value: UInt64(flags)) }
+        guard flags < 16 else { throw .invalid(field: "flags of a set", value: UInt64(flags)) }
         var record = SetRecord(
             configuration: configuration, incarnations: incarnations, isFull: flags & 1 != 0,
             chunks: try reader.read(), number: try reader.read(), isNumberWaived: flags & 2 != 0,
-            lacksWrites: flags & 4 != 0)
+            lacksWrites: flags & 4 != 0, isColumn: flags & 8 != 0)
         record.memberLeft = try reader.readTimestamp()
         let isAscending = setTable.packed.last.map { $0.key < record.key } ?? true
         guard record.key.rawValue <= lastSet, isAscending else {

@@ -50,6 +50,8 @@ package struct SetRecord: Hashable, Sendable, Keyed {
     package var isNumberWaived = false
     /// The set has resumed from outdated replicas. It stays closed, and its files are audited.
     package var lacksWrites = false
+    /// The set stores shards. It has the goal 1, and is always closed.
+    package var isColumn = false
     /// When a member last left without a replacement, or zero. Its replica may be needed (C14).
     package var memberLeft = Timestamp.zero
 
@@ -58,7 +60,8 @@ package struct SetRecord: Hashable, Sendable, Keyed {
     func encode(into writer: inout ByteWriter) {
         configuration.encode(into: &writer)
         writer.writeList(incarnations) { $0.write($1) }
-        writer.write(UInt8((isFull ? 1 : 0) | (isNumberWaived ? 2 : 0) | (lacksWrites ? 4 : 0)))
+        let flags = [isColumn, lacksWrites, isNumberWaived, isFull]
+        writer.write(flags.reduce(0 as UInt8) { $0 << 1 | ($1 ? 1 : 0) })
         writer.write(chunks)
         writer.write(number)
         writer.write(memberLeft)

@@ -52,7 +52,7 @@ struct LoadedSet: Hashable, Keyed, Sendable {
     }
 }
 
-/// A set that was not in the dump, and that an operator has given up.
+/// A column that has ended, or a set that was not in the dump and that an operator has given up.
 struct DiscardedSet: Keyed, Sendable {
     let key: SetID
 }
@@ -77,7 +77,7 @@ package struct RestoreState: Sendable {
     /// The number of sets that have not been adopted yet.
     package private(set) var heldCount = 0
     /// They stay listed for disks that return later.
-    fileprivate(set) var discarded = OrderedTable<DiscardedSet>()
+    private(set) var discarded = OrderedTable<DiscardedSet>()
     private(set) var absent = OrderedTable<AbsentDisk>()
 
     init() {}
@@ -139,6 +139,12 @@ package struct RestoreState: Sendable {
         guard heldCount > 0 else { throw Refusal(.nothingToAdopt, 0) }
         load?.order = (withoutMissing ? Adoption.withoutMissing : .ordered).rawValue
         events.note(.adoption, 0)
+    }
+
+    mutating func discard(_ set: SetID) {
+        if isHeld(set) { noteAdopted(set, base: Epoch.none.next) }
+        loadedSets.remove(set)
+        discarded.insert(DiscardedSet(key: set))
     }
 
     mutating func listAbsent(_ disks: [DiskID]) {
@@ -221,6 +227,7 @@ extension MasterState {
             scrubs.lastRun,
         ]
         guard counters.allSatisfy({ $0 < 1 << 62 }) else { return "its ids are used up" }
+        for column in tree.forgetEncodings() { cluster.removeChunks(1, from: column) }
         let ended = sessions.records.map(\.id)
         for id in ended { endSession(id, retainsLocks: true) }
         // Held sets accept no writes, and receive the fences before they resume.
@@ -236,7 +243,7 @@ extension MasterState {
 
     /// Whether a chunk was written after the restored dump, into a set that the masters know.
     package func isOrphaned(_ place: LayoutChunk) -> Bool {
-        tree.isOrphaned(place.chunk) && cluster.set(place.set) != nil
+        tree.isOrphaned(place) && cluster.set(place.set) != nil
     }
 
     /// The leftovers may include the only archive until the restored cell has its own (A6).
@@ -254,12 +261,13 @@ extension MasterState {
             throw Refusal(.changedSet, place.set.rawValue)
         }
         for set in leftovers.sets {
-            restore.discarded.insert(DiscardedSet(key: set))
+            restore.discard(set)
             cluster.skipIdentifiers(through: set)
         }
         for place in leftovers.chunks where cluster.set(place.set) != nil {
             deleteUncounted(place)
         }
+        tree.releaseRestoredGroups()
     }
 
     mutating func adopt(

@@ -50,6 +50,7 @@ struct SetRecords: Sendable {
         fileprivate let lacksWrites: Bool
         fileprivate var isNumberWaived: Bool
         fileprivate var isFull: Bool
+        fileprivate let isColumn: Bool
 
         fileprivate var primary: DiskID { members[Int(primaryIndex)] }
         fileprivate var minMembers: UInt8 { sizes & 0x0F }
@@ -105,11 +106,13 @@ struct SetRecords: Sendable {
 
     func count(on disk: DiskID) -> Int { countsByDisk[disk] ?? 0 }
     func contains(_ id: SetID) -> Bool { packed.contains(id) }
+    func isColumn(_ id: SetID) -> Bool? { packed[id]?.isColumn }
     subscript(id: SetID) -> SetRecord? { if let set = packed[id] { unpack(set) } else { nil } }
     /// Whether a set with this goal can take `count` more chunks.
     func accepts(_ count: Int, in id: SetID, goal: UInt8) -> Bool {
         guard let set = packed[id] else { return false }
-        return set.goal == goal && !set.isLost && Int(set.chunks) + count <= Limits.setChunks
+        return set.goal == goal && !set.isLost && !set.isColumn
+            && Int(set.chunks) + count <= Limits.setChunks
     }
 
     func unpack(_ set: Packed) -> SetRecord {
@@ -122,7 +125,7 @@ struct SetRecords: Sendable {
         return SetRecord(
             configuration: configuration, incarnations: set.incarnations, isFull: set.isFull,
             chunks: set.chunks, number: set.number, isNumberWaived: set.isNumberWaived,
-            lacksWrites: set.lacksWrites,
+            lacksWrites: set.lacksWrites, isColumn: set.isColumn,
             memberLeft: set.trashGeneration == trashGeneration ? set.memberLeft : .zero)
     }
 
@@ -145,9 +148,6 @@ struct SetRecords: Sendable {
         }
         let old = packed[id]
         if old?.members != configuration.members {
-            for disk in old?.members ?? [] {
-                countsByDisk[disk] = count(on: disk) > 1 ? count(on: disk) - 1 : nil
-            }
             for disk in configuration.members { countsByDisk[disk, default: 0] += 1 }
         }
         if let old {
@@ -166,11 +166,19 @@ struct SetRecords: Sendable {
             sizes: configuration.minMembers & 0x0F | configuration.goal << 4,
             acceptsLoss: configuration.acceptsLoss, isLost: configuration.isLost,
             lacksWrites: record.lacksWrites, isNumberWaived: record.isNumberWaived,
-            isFull: record.isFull)
+            isFull: record.isFull, isColumn: record.isColumn)
         packed.insert(new)
         if new.isLost && old?.isLost != true || new.lacksWrites && old == nil { losses += 1 }
         widths[new.width] += 1
         index(id, isFull: record.isFull)
+    }
+
+    mutating func remove(_ id: SetID) {
+        setHasOrders(id, false)
+        guard let old = packed.remove(id) else { return }
+        widths[old.width] -= 1
+        open.remove(id)
+        leaveCopyset(old)
     }
 
     /// Returns the record's arrays in shared storage.
@@ -194,6 +202,9 @@ struct SetRecords: Sendable {
     }
 
     private mutating func leaveCopyset(_ set: Packed) {
+        for disk in set.members {
+            countsByDisk[disk] = count(on: disk) > 1 ? count(on: disk) - 1 : nil
+        }
         let key = Copyset.Key(members: set.members)
         let isEmpty = copysets.update(key) { copyset in
             copyset.sets.remove(set.key)

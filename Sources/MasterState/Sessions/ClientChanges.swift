@@ -90,6 +90,8 @@ extension MasterState {
             _ = try perform(.allocate(inode, first: index, sets: [set]), by: session, context)
         case .extend(_, let numbers): for number in numbers { cluster.note(number) }
         case .volume(.bypass(let bypass)): cluster.note(bypass.number)
+        case .volume(let inner):
+            if let outcome = try perform(coding: inner, by: session, context) { return outcome }
         case .unlink, .rename, .publish, .remove:
             return try removeNames(change, by: session, context)
         default: break

@@ -32,14 +32,14 @@ package enum AutomaticBalance: Hashable, Sendable {
     }
 
     /// `percent` is the threshold. `minimum` is the smallest plan for large disks, in bytes.
-    package init(view: ClusterView, sets: [MovableSet], percent: UInt8, minimum: UInt64) {
+    package init(view: ClusterView, sets: SetListing, percent: UInt8, minimum: UInt64) {
         var planner = Self.planner(for: view, percent: percent)
         guard !planner.isEven else {
             self = .even
             return
         }
         self.init(
-            moves: planner.run(over: SetListing(sets)).map(\.move), in: view, minimum: minimum)
+            moves: planner.run(over: sets).map(\.move), in: view, minimum: minimum)
     }
 
     /// Judges the moves that were planned for an uneven cell.

@@ -229,7 +229,8 @@ package struct RebalancePlanner: Sendable {
             // Any member may be the primary, which sends the data.
             guard view.positions(of: copyset).allSatisfy({ allowances[$0] > 0 }),
                 let set = candidates.closest(
-                    to: ideal, atMost: most, in: copyset, catalog, work: &work)
+                    to: ideal, atMost: most, in: copyset, for: view.disks[taker].id, catalog,
+                    work: &work)
             else { continue }
             if set.distance(to: ideal) < best?.set.distance(to: ideal) ?? .max {
                 best = (set, copyset)

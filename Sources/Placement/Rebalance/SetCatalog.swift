@@ -10,6 +10,8 @@ package struct MovableSet: Hashable, Sendable {
     package var members: [DiskID]
     /// Stored bytes of one copy.
     package var bytes: UInt64
+    /// The newest group of a column. A plan moves only one column of a group.
+    package var group: SetID?
 
     package init(set: SetID, epoch: Epoch, members: [DiskID], bytes: UInt64) {
         self.set = set
@@ -24,14 +26,24 @@ package protocol SetCatalog {
     func copysets(of disk: DiskID) -> [[DiskID]]
     /// The sets with exactly these members that may be moved now.
     func movableSets(in copyset: [DiskID]) -> [MovableSet]
+    /// Whether a column may move to the disk (E8).
+    func admits(_ disk: DiskID, to column: MovableSet) -> Bool
+}
+
+extension SetCatalog {
+    package func admits(_ disk: DiskID, to column: MovableSet) -> Bool { false }
 }
 
 /// The catalog of a list of sets.
 package struct SetListing: SetCatalog {
     private var byDisk: [DiskID: [[DiskID]]] = [:]
     private var byCopyset: [[DiskID]: [MovableSet]] = [:]
+    private let admission: (DiskID, MovableSet) -> Bool
 
-    package init(_ sets: [MovableSet]) {
+    package init(
+        _ sets: [MovableSet], admits: @escaping (DiskID, MovableSet) -> Bool = { _, _ in false }
+    ) {
+        admission = admits
         for set in sets {
             let copyset = set.members.sorted()
             if byCopyset[copyset] == nil {
@@ -43,19 +55,23 @@ package struct SetListing: SetCatalog {
 
     package func copysets(of disk: DiskID) -> [[DiskID]] { byDisk[disk] ?? [] }
     package func movableSets(in copyset: [DiskID]) -> [MovableSet] { byCopyset[copyset] ?? [] }
+    package func admits(_ disk: DiskID, to column: MovableSet) -> Bool { admission(disk, column) }
 }
 
 /// The sets that a plan has read and not yet moved.
 struct MoveCandidates: Sendable {
     /// For each copyset, in ascending order of size.
     private var sets: [[DiskID]: [MovableSet]] = [:]
+    /// The moved sets, and the groups of the moved columns.
     private var moved: Set<SetID> = []
+    /// The most columns on either side of the ideal size that one choice examines.
+    private static let examinedColumns = 32
 
     /// The set of a copyset that is closest to `ideal` bytes and has at most `most`. Adds the
     /// number of sets that it reads to `work`.
     mutating func closest(
-        to ideal: UInt64, atMost most: UInt64, in copyset: [DiskID], _ catalog: some SetCatalog,
-        work: inout Int
+        to ideal: UInt64, atMost most: UInt64, in copyset: [DiskID], for taker: DiskID,
+        _ catalog: some SetCatalog, work: inout Int
     ) -> MovableSet? {
         if sets[copyset] == nil {
             let all = catalog.movableSets(in: copyset)
@@ -66,12 +82,22 @@ struct MoveCandidates: Sendable {
         }
         let all = sets[copyset] ?? []
         let above = all.sortedIndex(notBelow: { $0.bytes <= min(ideal, most) })
-        return all[max(0, above - 1)..<min(all.count, above + 1)].filter { $0.bytes <= most }
+        func isAllowed(_ set: MovableSet) -> Bool {
+            guard let group = set.group else { return true }
+            work += 1
+            return !moved.contains(group) && catalog.admits(taker, to: set)
+        }
+        let nearest = [
+            all[..<above].suffix(Self.examinedColumns).last(where: isAllowed),
+            all[above...].prefix(Self.examinedColumns).first(where: isAllowed),
+        ]
+        return nearest.compactMap(\.self).filter { $0.bytes <= most }
             .min { $0.distance(to: ideal) < $1.distance(to: ideal) }
     }
 
     mutating func remove(_ set: MovableSet) {
         moved.insert(set.set)
+        if let group = set.group { moved.insert(group) }
         let copyset = set.members.sorted()
         guard let index = sets[copyset]?.lastIndex(of: set) else { return }
         sets[copyset]?.remove(at: index)

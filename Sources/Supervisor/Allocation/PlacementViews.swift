@@ -16,6 +16,8 @@ struct PlacementViews: Sendable {
     /// The servers and disks of the next views, between `prepare` and `complete`.
     @Indirect private var prepared: ClusterView?
     private var recentCopysets = RecentCopysets()
+    /// Empty in a cell without codes.
+    private(set) var hosts = HostMap([], countsServers: false)
 
     subscript(fixed: UInt8) -> ClusterView? { fixed == 0 ? cell : volumes[fixed] }
 
@@ -59,6 +61,7 @@ struct PlacementViews: Sendable {
         }
         var view = ClusterView(servers: servers, disks: disks, sets: [])
         (view.links, view.setSize) = (links, context.options.setSize)
+        if context.metadata.tree.hasCodes { hosts = context.metadata.hosts() }
         prepared = view.adapted(to: context.goal, context)
     }
 

@@ -24,7 +24,7 @@ struct SetAllocator: Sendable {
     mutating func closeIfFull(
         _ state: SetState, _ sets: inout SetTable, _ context: inout MasterContext
     ) -> Bool {
-        if state.record.isFull {
+        if state.record.isFull, !state.record.isColumn {
             reusable.note(
                 state.id, on: state.configuration.members, isReusable: state.isHalfEmpty(context))
         }

@@ -44,7 +44,7 @@ struct Balancer: Sendable {
         else { return }
         let before = next.planner.work
         let isComplete = next.planner.advance(
-            by: Self.workPerRound, over: Catalog(sets: cluster.sets, context: context))
+            by: Self.workPerRound, over: Catalog(cluster: cluster, context: context))
         context.work.sets += UInt64(next.planner.work - before)
         if isComplete { propose(next, cluster.views.cell, &context) } else { draft = next }
     }
@@ -127,20 +127,27 @@ struct Balancer: Sendable {
 
 /// The leader's sets, as the planner reads them.
 private struct Catalog: SetCatalog {
-    let sets: SetTable
+    let cluster: LiveCluster
     let context: MasterContext
 
     func copysets(of disk: DiskID) -> [[DiskID]] { context.metadata.cluster.copysets(of: disk) }
 
     func movableSets(in copyset: [DiskID]) -> [MovableSet] {
         context.metadata.cluster.setIDs(in: copyset).compactMap { id in
-            guard let state = sets[id], state.isServing, state.task == nil,
+            guard let state = cluster.sets[id], state.isServing, state.task == nil,
                 !state.condition.isDamaged
             else { return nil }
-            return MovableSet(
+            var set = MovableSet(
                 set: id, epoch: state.configuration.epoch, members: state.configuration.members,
                 bytes: state.storedBytes(context))
+            guard state.record.isColumn else { return set }
+            set.group = context.metadata.tree.stripes.groups(listing: id).last?.key
+            return set
         }
+    }
+
+    func admits(_ disk: DiskID, to column: MovableSet) -> Bool {
+        cluster.admits(disk, to: column.set, replacing: column.members.first, context)
     }
 }
 

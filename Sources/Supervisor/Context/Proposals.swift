@@ -8,8 +8,10 @@ package import MasterState
 package enum Purpose: Hashable, Sendable {
     case register(ServerID)
     case changeSet(SetID)
+    case changeGroup(SetID)
     case schedule(VolumeID)
-    case createSet, confirm, operate, seed, skipRestore, absentDisks
+    case coldBarrier(VolumeID)
+    case createSet, createGroup, confirm, operate, seed, skipRestore, absentDisks
     case tick, checkpoint, fence, event, volumeStep, archive, exemption, eviction, date
 }
 

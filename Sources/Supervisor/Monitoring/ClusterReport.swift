@@ -33,9 +33,10 @@ package struct ClusterReport {
 
     package var setCounts: SetCounts {
         // A set that is not loaded yet is not known to serve, so it counts as waiting.
-        SetCounts(
-            total: UInt64(map.setCount), healthy: UInt64(sets.counts.healthy),
-            waiting: UInt64(sets.counts.waiting + map.setCount - sets.count),
+        let total = map.setCount - context.metadata.tree.stripes.columnCount
+        return SetCounts(
+            total: UInt64(total), healthy: UInt64(sets.counts.healthy),
+            waiting: UInt64(sets.counts.waiting + total - (sets.count - sets.counts.columns)),
             underReplicated: UInt64(sets.counts.short))
     }
 
@@ -129,10 +130,22 @@ package struct ClusterReport {
     package func faults(after last: SetID) -> CellReply {
         let ids = irregularSets(after: last, limit: SetFault.page)
         guard !ids.isEmpty else { return .faults([], next: nil) }
-        let faults = ids.compactMap { [check] id in
-            sets.state(of: id, context).flatMap { check.fault(of: $0.status(context)) }
+        let faults = ids.compactMap { [check] id -> SetFault? in
+            guard let state = sets.state(of: id, context) else { return nil }
+            var status = state.status(context)
+            if state.record.isColumn { status.groups = groups(of: [id]) }
+            return check.fault(of: status)
         }
         return .faults(faults, next: ids.count == SetFault.page ? ids.last : nil)
+    }
+
+    /// The groups with these identifiers or columns, in ascending order.
+    package func groups(of ids: [SetID]) -> [GroupStatus] {
+        let stripes = context.metadata.tree.stripes
+        let found = Set(ids + ids.flatMap { stripes.groups(listing: $0).map(\.key) })
+        return found.sorted().compactMap { stripes[$0] }.map {
+            supervisor.groups.state(of: $0, supervisor.cluster, context).status
+        }
     }
 
     /// The first sets of `ids` that fit into a reply, and a cursor if any are left.

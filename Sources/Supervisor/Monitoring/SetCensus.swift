@@ -4,6 +4,7 @@
 // `SetTable.unhealthy`, or it is listed in `flagged`.
 
 import Base
+import FileTree
 import MasterState
 import Placement
 import Wire
@@ -29,9 +30,19 @@ struct SetCensus: Sendable {
         } else {
             isSound = countFromStatus(state, goal: goal, context)
         }
+        if state.record.isColumn,
+            let code = context.metadata.tree.stripes.groups(listing: state.id).first?.code
+        {
+            totals.scale(state.id, to: code)
+        }
         let spread = state.isWaiting ? .separate : domains.spread(of: members)
         if spread != .separate { hasSeenSharing = true }
         flagged.include(state.id, if: !state.isWaiting && (spread == .avoidable || !isSound))
+    }
+
+    mutating func remove(_ set: SetID) {
+        totals.remove(set)
+        flagged.remove(set)
     }
 
     /// Counts any set. Returns whether it is sound.

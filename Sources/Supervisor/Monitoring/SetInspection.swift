@@ -25,6 +25,11 @@ extension SetStatus {
         if case .absent(let seconds)? = task?.waits { seconds } else { nil }
     }
 
+    /// Whether the set is a column without which every stripe can still be decoded.
+    package var isSpareColumn: Bool {
+        !groups.isEmpty && groups.allSatisfy { $0.stripes == 0 || $0.spare() >= 0 }
+    }
+
     /// The replicas on disks that are neither members nor backfill targets.
     package var strays: [CopyStatus] {
         copies.filter { !configuration.members.contains($0.disk) && $0.disk != task?.to }
@@ -68,6 +73,7 @@ extension CellCheck {
             if set.idle < HealthFacts.graceSeconds { conditions.insert(.justStopped) }
             if set.chunks == 0 { conditions.insert(.empty) }
         }
+        if set.isSpareColumn { conditions.formIntersection([.newer, .held, .blocked]) }
         guard !conditions.isEmpty else { return nil }
         return SetFault(set: set.id, conditions: conditions.rawValue, repairWait: set.repairWait)
     }

@@ -74,6 +74,16 @@ struct SetTotals: Sendable {
         replace(set.id, entry, nil)
     }
 
+    mutating func remove(_ set: SetID) { replace(set, Entry(), nil) }
+
+    /// Reduces the content of a column to its share of the data shards.
+    mutating func scale(_ column: SetID, to code: ErasureCode) {
+        let (page, index) = column.rawValue.quotientAndRemainder(dividingBy: Self.pageLength)
+        guard var entry = pages[page]?[Int(index)] else { return }
+        entry.stored = entry.stored / UInt64(code.width) * UInt64(code.data)
+        replace(column, entry, extras[column])
+    }
+
     private mutating func replace(_ set: SetID, _ entry: Entry, _ extra: Extra?) {
         let (page, index) = set.rawValue.quotientAndRemainder(dividingBy: Self.pageLength)
         var old = entry

@@ -36,6 +36,9 @@ struct Repairer: Sendable {
     /// Adopts the current rebalance plan. Returns the sets whose planned move has changed.
     mutating func follow(_ plan: Rebalance?) -> [SetID] { queue.follow(plan) }
 
+    /// Frees the backfill slots of a set that has ended.
+    mutating func forget(_ state: SetState) { queue.account(for: state) }
+
     /// Returns queued sets that may be able to proceed in this turn.
     mutating func wake(limit: Int, _ context: MasterContext) -> [SetID] {
         let searches = Self.examinedPerTurn / max(1, context.metadata.cluster.diskCount)

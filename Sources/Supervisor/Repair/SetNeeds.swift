@@ -89,7 +89,7 @@ extension SetState {
 
     /// Whether the set is empty and no volume uses its goal. Such a set reverts to the cell's goal.
     func hasUnusedGoal(_ context: MasterContext) -> Bool {
-        configuration.goal != 0 && context.metadata.cluster.set(id)?.chunks == 0
+        configuration.goal != 0 && !record.isColumn && context.metadata.cluster.set(id)?.chunks == 0
             && !context.metadata.tree.volumeGoals.contains(configuration.goal)
     }
 

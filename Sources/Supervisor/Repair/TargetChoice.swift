@@ -4,6 +4,7 @@
 // waits for an absent one during the repair delay and during maintenance.
 
 import Base
+import FileTree
 import MasterState
 import Placement
 import Wire
@@ -86,6 +87,15 @@ extension Repairer {
             return PlacementPolicy.isSubstitute(
                 disk, source: source, beside: staying, bytes: bytes, in: view)
         }
+        if state.record.isColumn,
+            let group = context.metadata.tree.stripes.groups(listing: state.id).last
+        {
+            return cluster.columnSearch(for: group.code).pick(
+                beside: context.metadata.disks(of: group.columns, except: state.id),
+                random: &random,
+                isAllowed: { $0.hasRoom(for: bytes) && isAllowed($0.id) },
+                isPreferred: { queue.isFree($0) })
+        }
         return PlacementPolicy.chooseLearner(
             beside: staying, goal: context.goal(of: set), in: view, random: &random,
             isAllowed: isAllowed, isFree: { queue.isFree($0) },
@@ -114,6 +124,12 @@ extension Repairer {
         _ disk: DiskID, _ state: SetState, _ cluster: LiveCluster, _ context: MasterContext
     ) -> Bool {
         guard !state.watch.hasFailed(disk) else { return false }
+        if state.record.isColumn {
+            let source = state.task?.kind == .move ? state.task?.from : nil
+            guard cluster.admits(disk, to: state.id, replacing: source, context) else {
+                return false
+            }
+        }
         if cluster.views.cell.links.isIntact { return true }
         let all = state.configuration.members + [disk]
         return cluster.views.cell.hasHub(all.filter { $0 != state.task?.from })

@@ -123,8 +123,9 @@ struct ReportReader: Sendable {
             return nil
         }
         guard let state = cluster.sets.load(set.set, context) else {
-            if cluster.sets.unknown.put(Replica(set, incarnation: incarnation), of: set.set),
-                !context.metadata.restore.isDiscarded(set.set)
+            if cluster.sets.unknown.put(
+                Replica(set, incarnation: incarnation), of: set.set,
+                isDiscarded: context.metadata.restore.isDiscarded(set.set))
             {
                 alarm(", which the masters do not know; the replica is kept; run martlet fsck")
             }

@@ -64,13 +64,19 @@ enum SetAdoption {
         var present = members.filter { disk in
             isNew ? cluster.servers.isUsable(disk, context) : replicas.contains { $0.disk == disk }
         }
-        if order != .withoutMissing, let absent = members.first(where: { !present.contains($0) }) {
+        // A column resumes in any state, because its group can rebuild it (E16).
+        if state.record.isColumn, present.isEmpty { present = [old.primary] }
+        if order != .withoutMissing, !state.record.isColumn,
+            let absent = members.first(where: { !present.contains($0) })
+        {
             throw Obstacle(
                 reason: context.disk(absent) != nil ? .hasNoCopy(absent) : .isUnknown(absent))
         }
         let sound = replicas.filter { present.contains($0.disk) && !$0.hasRot }
-        let primary = isNew ? present.first : Reconfiguration.choosePrimary(sound, old: old.primary)
-        guard let primary else { throw Obstacle(reason: .noSoundCopy) }
+        let chosen = isNew ? present.first : Reconfiguration.choosePrimary(sound, old: old.primary)
+        guard let primary = chosen ?? (state.record.isColumn ? present.first : nil) else {
+            throw Obstacle(reason: .noSoundCopy)
+        }
         if present != members, !old.acceptsWrites(with: present.count) { present = [primary] }
         var next = old
         next.epoch = context.metadata.restore.firstEpoch(of: state.id, above: base)

@@ -82,6 +82,16 @@ struct SetPages: Sendable {
         return versions ?? nil
     }
 
+    /// Empties a slot, whether its state is loaded or staged.
+    mutating func remove(_ id: SetID) {
+        let (page, slot) = id.rawValue.quotientAndRemainder(dividingBy: Self.pageSize)
+        if self[id] != nil { count -= 1 }
+        pages.update(page) { page in
+            page.slots[Int(slot)] = nil
+            page.loaded &= ~(1 << slot)
+        }
+    }
+
     /// Frees about `limit` sets. Returns true if none are left.
     mutating func release(limit: Int) -> Bool {
         for _ in 0..<limit / Int(Self.pageSize) {

@@ -59,6 +59,8 @@ struct SetTable: Sendable {
         var short = 0
         /// The sets that are neither waiting nor under-replicated.
         var healthy = 0
+        /// Columns are in none of the above, because their groups decide whether they matter.
+        var columns = 0
         var blockingFences = 0
     }
     private var states = SetPages()
@@ -238,6 +240,22 @@ struct SetTable: Sendable {
         return versions.new
     }
 
+    /// Forgets a column that has ended, except that its replicas must be deleted. Returns its last
+    /// state, without a task.
+    mutating func remove(_ id: SetID) -> SetState? {
+        defer { states.remove(id) }
+        for replica in (self[id] ?? states.staged(id))?.replicas ?? [] {
+            _ = unknown.put(replica, of: id, isDiscarded: true)
+        }
+        guard let state = updateActivity(of: id, { $0 = SetActivity() }) else { return nil }
+        count(state, -1)
+        unhealthy.remove(id)
+        for disk in Set(state.configuration.members + state.replicas.map(\.disk)).sorted() {
+            disks[disk]?.change(id, from: state.roles(on: disk), to: [])
+        }
+        return state
+    }
+
     /// Whether the choice of sets for new chunks has changed since the last call.
     mutating func takeOpenChange() -> Bool {
         defer { hasOpenChange = false }
@@ -281,10 +299,14 @@ struct SetTable: Sendable {
     }
 
     private mutating func count(_ state: SetState, _ step: Int) {
+        if state.condition.blocksFences { counts.blockingFences += step }
+        guard !state.record.isColumn else {
+            counts.columns += step
+            return
+        }
         if state.isWaiting { counts.waiting += step }
         if state.condition.isShort { counts.short += step }
         if !state.isWaiting, !state.condition.isShort { counts.healthy += step }
-        if state.condition.blocksFences { counts.blockingFences += step }
     }
 
     /// Whether the indexes and counts equal those of a table that is built anew. For tests.

@@ -36,16 +36,17 @@ struct UnknownSets: Sendable {
         Array(ids.lazy.filter { !restore.isDiscarded($0) }.prefix(limit))
     }
 
-    /// Records a reported replica. Returns true if it is the first one of its set.
-    mutating func put(_ replica: Replica, of set: SetID) -> Bool {
+    /// Records a reported replica. Returns true if it is the first one of its set. A set that is
+    /// discarded already is tracked only for its deletion.
+    mutating func put(_ replica: Replica, of set: SetID, isDiscarded: Bool) -> Bool {
         let (isNew, exists) = (!ids.contains(set), replica.members != Self.nobody)
-        guard !isNew || exists && ids.count < Self.limit else { return false }
+        guard !isNew || isDiscarded || exists && ids.count < Self.limit else { return false }
         let all =
             (replicas[set] ?? []).filter { $0.disk != replica.disk } + (exists ? [replica] : [])
         replicas[set] = all.isEmpty ? nil : all
-        ids.include(set, if: !all.isEmpty)
+        ids.include(set, if: !all.isEmpty && !(isNew && isDiscarded))
         byDisk[replica.disk, default: SetIndex()].include(set, if: exists)
-        return isNew
+        return isNew && !isDiscarded
     }
 
     /// Removes and returns the replicas of a set whose identifier the log has now assigned. The set

@@ -98,6 +98,8 @@ package struct SetStatus: Hashable, Listed {
     /// Of every disk that reports one, by disk.
     package var copies: [CopyStatus]
     package var task: TaskStatus?
+    /// The groups of a column. The encoding omits them; `CellQuery.groups` returns them.
+    package var groups: [GroupStatus] = []
 
     /// All fields at once.
     package init(

@@ -21,6 +21,8 @@ package enum VolumeQuery: Hashable, Coded {
     /// A page of the first of these directories of a snapshot. In a walk, also the others and all
     /// descendants, as far as they fit. -> listings
     case listings([InodeID], after: UInt64, isWalk: Bool)
+    /// Whether the masters still need the stripe of this layer in its group. -> isInUse
+    case stripe(ChunkLayer)
 
     // The remaining queries require the cell key. A key that manages volumes may list volumes and
     // snapshots.
@@ -39,8 +41,8 @@ package enum VolumeQuery: Hashable, Coded {
     case images(BarrierNumber, [InodeID])
     /// One name of each inode. -> places
     case places(BarrierNumber, [InodeID])
-    /// Work for a layer worker. `declined` lists its last jobs that were not worth the copying. ->
-    /// jobs
+    /// Work for a layer worker. `declined` lists its last merges that were not worth the copying,
+    /// and its rebuilds that failed. -> jobs
     case jobs(declined: [LayerJob])
     /// One page of the files below their goal, from an inode slot on. -> shortfalls
     case shortfalls(from: UInt64)
@@ -55,6 +57,10 @@ package enum VolumeQuery: Hashable, Coded {
     case volumeAt(InodeID)
     /// What `VolumeChange.keepSourceSettings` has stored. -> sourceSettings
     case sourceSettings(VolumeID)
+    /// -> coding
+    case coding([VolumeID])
+    /// One page of the files whose stripes cannot be decoded now, from an inode slot on. -> paths
+    case undecodable(from: UInt64)
 
     /// The protocol version that introduced the query.
     package var version: UInt16 {
@@ -63,6 +69,7 @@ package enum VolumeQuery: Hashable, Coded {
         case .deletedFiles: Feature.deletedOrigins.version
         case .volumeAt: Feature.concurrentConversions.version
         case .sourceSettings: Feature.volumeNotes.version
+        case .stripe, .coding, .undecodable: Feature.coding.version
         case .spaceWait: Feature.spaceReserve.version
         case .listings: Feature.snapshotListings.version
         case .shortfalls: Feature.goalChecks.version
@@ -76,7 +83,7 @@ package enum VolumeQuery: Hashable, Coded {
     package var needsCellKey: Bool {
         switch self {
         case .snapshotDirectory, .space, .chain, .flushed, .deleted, .deletedFiles, .spaceWait,
-            .listings:
+            .listings, .stripe:
             false
         default: true
         }
@@ -105,6 +112,9 @@ package enum VolumeQuery: Hashable, Coded {
         case .staleMirrors: writer.write(26 as UInt8)
         case .volumeAt(let directory): writer.put(tag: 28, directory)
         case .sourceSettings(let volume): writer.put(tag: 33, volume)
+        case .stripe(let layer): writer.put(tag: 34, layer)
+        case .coding(let volumes): writer.put(tag: 35, volumes)
+        case .undecodable(let first): writer.put(tag: 36, first)
         case .listings(let directories, let cookie, let isWalk):
             writer.put(tag: 32, directories, cookie, isWalk)
         }
@@ -134,6 +144,9 @@ package enum VolumeQuery: Hashable, Coded {
         case 28: self = try .volumeAt(reader.get())
         case 33: self = try .sourceSettings(reader.get())
         case 32: self = try .listings(reader.get(), after: reader.get(), isWalk: reader.get())
+        case 34: self = try .stripe(reader.get())
+        case 35: self = try .coding(reader.get(atMost: Self.page))
+        case 36: self = try .undecodable(from: reader.get())
         case let tag: throw .invalid(field: "volume query", value: UInt64(tag))
         }
     }
@@ -168,10 +181,16 @@ package enum VolumeReply: Hashable, Coded {
     /// These two equal `volumes` and `snapshots`, but their encoding includes the supplements.
     case volumeDetails([VolumeStatus], next: VolumeID?, isEnabled: Bool, conflict: [UInt8]?)
     case snapshotDetails([VolumeSnapshot])
+    case isInUse(Bool)
+    indirect case coding(CodingReport)
+    case paths([[UInt8]], next: UInt64?)
 
     package func encode(into writer: inout ByteWriter) {
         switch self {
         case .sourceSettings(let bytes): writer.put(tag: 33, bytes)
+        case .isInUse(let isInUse): writer.put(tag: 34, isInUse)
+        case .coding(let report): writer.put(tag: 35, report)
+        case .paths(let paths, let next): writer.put(tag: 36, paths, next)
         case .chain(let chain): writer.put(tag: 1, chain)
         case .deleted(let files, let next): writer.put(tag: 2, files, next)
         case .volumes(let volumes, let next, let isEnabled, let conflict):
@@ -229,6 +248,9 @@ package enum VolumeReply: Hashable, Coded {
         case 18: self = try .overlay(reader.get(), reader.get(), reader.get())
         case 32: self = try .listings(reader.get(), sets: reader.get())
         case 33: self = try .sourceSettings(reader.get())
+        case 34: self = try .isInUse(reader.get())
+        case 35: self = try .coding(reader.get())
+        case 36: self = try .paths(reader.get(), next: reader.get())
         case let tag: throw .invalid(field: "volume reply", value: UInt64(tag))
         }
     }

@@ -41,7 +41,8 @@ struct ChunkServerDrain: ParsableCommand {
         let drain = try Drain(starting: servers, admin)
         let command = "martlet chunkserver list"
         guard !wait.detach else { return print("draining: \(command) shows the progress") }
-        try Waiting.until(wait, "chunkserver drain", shownBy: command, drain.progress)
+        try Waiting.until(
+            patience: wait.patience, "chunkserver drain", shownBy: command, drain.progress)
         print("drained: \(drain.names)")
     }
 }

@@ -60,7 +60,7 @@ struct MasterChange {
             try starter?.keep()
             try masters.awaitMembership(of: id)
             guard !wait.detach else { return id }
-            try Waiting.until(wait, what, shownBy: "martlet master list") {
+            try Waiting.until(patience: wait.patience, what, shownBy: "martlet master list") {
                 () throws(MartletError) in
                 try masters.progress(of: id)
             }

@@ -102,7 +102,8 @@ struct RebalanceApply: ParsableCommand {
             bytesPerSecond: rate ?? 0, overview, admin)
         let command = "martlet rebalance status"
         guard !wait.detach else { return print("started: \(command) shows the progress") }
-        try Waiting.until(wait, "rebalance apply", shownBy: command) { () throws(MartletError) in
+        try Waiting.until(patience: wait.patience, "rebalance apply", shownBy: command) {
+            () throws(MartletError) in
             try run.progress()
         }
         try run.checkComplete()

@@ -60,7 +60,7 @@ struct SettingsCommand: ParsableCommand {
         let change = try GoalChange(following: Redundancy(stored: goal), admin)
         guard !wait.detach else { return }
         var printed: String?
-        try Waiting.until(wait, "settings goal", shownBy: "martlet settings") {
+        try Waiting.until(patience: wait.patience, "settings goal", shownBy: "martlet settings") {
             () throws(MartletError) in
             let step = try change.progress()
             // A terminal gets a progress bar instead.

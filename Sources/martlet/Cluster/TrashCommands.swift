@@ -29,7 +29,8 @@ struct TrashEmpty: ParsableCommand {
         let cleanup = try StrayCleanup(starting: admin)
         let command = "martlet chunkserver list"
         guard !wait.detach else { return print("started: \(command) shows the progress") }
-        try Waiting.until(wait, "trash empty", shownBy: command, cleanup.progress)
+        try Waiting.until(
+            patience: wait.patience, "trash empty", shownBy: command, cleanup.progress)
         print("deleted \(cleanup.total) stray replicas")
     }
 }

@@ -27,7 +27,7 @@ enum Waiting {
     /// Polls `step` until the operation finishes, fails or stalls. The error for a stall names the
     /// operation `what` and the `command` that shows its progress.
     static func until(
-        _ options: WaitOptions, _ what: String, shownBy command: String,
+        patience: Double, _ what: String, shownBy command: String,
         _ step: () throws(MartletError) -> TaskProgress
     ) throws(MartletError) {
         let line = ProgressLine()
@@ -43,10 +43,10 @@ enum Waiting {
                 write(error: "martlet: \(now.text)")
             }
             last = now
-            guard (BootClock.now() - moved).seconds < options.patience else {
+            guard (BootClock.now() - moved).seconds < patience else {
                 throw MartletError(
                     .timedOut,
-                    "\(what): \(now.text). No progress for \(Int(options.patience)) s. The "
+                    "\(what): \(now.text). No progress for \(Int(patience)) s. The "
                         + "operation continues in the background: \(command) shows the progress")
             }
             usleep(500_000)

@@ -167,6 +167,8 @@ const pages = {
           + bytes(Math.max(0, status.capacity - status.used) / status.goal) + " of files at goal " + status.goal)),
         card("Replicas", lacking > 0 ? count(lacking) + " sets degraded" : status.sets.waiting > 0 ? count(status.sets.waiting) + " sets waiting" : "complete",
           make("span", { class: "faint" }, lacking === 0 ? count(status.sets.total) + " sets" : bytes(health.redundancy.bytes_to_copy) + " to copy")),
+        status.coded_bytes > 0 ? card("Stripes", status.redundancy.groups_lacking > 0 ? count(status.redundancy.groups_lacking) + " groups degraded" : "complete",
+          make("span", { class: "faint" }, bytes(status.coded_bytes) + " coded, " + bytes(status.redundancy.bytes_to_rebuild) + " to rebuild")) : null,
         card("Content", bytes(status.file_bytes), make("span", { class: "faint" }, count(status.files) + " files, " + count(status.directories) + " directories")),
         card("Requests per second", top === noLoad ? "–" : count(requests), line(trend.requests, "requests per second")),
         card("Latency (p99)", milliseconds(top === noLoad ? null : slowest), line(trend.p99, "milliseconds")),
@@ -227,6 +229,7 @@ const pages = {
       make("h1", {}, "Replication in progress"),
       make("p", {}, redundancy.sets_lacking > 0
         ? count(redundancy.sets_lacking) + " sets are under-replicated, " + bytes(redundancy.bytes_to_copy) + " to copy" + (redundancy.seconds === null ? "" : ", about " + count(redundancy.seconds) + " s")
+        : redundancy.groups_lacking > 0 ? count(redundancy.groups_lacking) + " groups lack shards, " + bytes(redundancy.bytes_to_rebuild) + " to rebuild"
         : redundancy.seconds === null ? "Some sets are waiting for a replica that is down or not ready." : "Every set has all its replicas."),
       tasks.length > 0 ? make("div", { class: "cards" }, tasks) : make("p", { class: "faint" }, "Nothing is being copied."),
       make("h2", {}, "Latest rebalance plan"),
@@ -266,6 +269,8 @@ const pages = {
         make("div", { class: "cards" },
           card("used", usage(volume.bytes, volume.quota_bytes, bytes)), card("files", usage(volume.files, volume.quota_files, count)),
           volume.metadata_bytes > 0 ? card("metadata", usage(volume.metadata_bytes, volume.metadata_limit_bytes, bytes)) : null,
+          volume.code === null && volume.coded_bytes === 0 ? null
+            : card("coded", bytes(volume.coded_bytes), note(volume.code === null ? "no code" : volume.code + " after " + duration(volume.cold_after_seconds))),
           card("deleted files", count(volume.deleted_files), note(bytes(volume.deleted_bytes))), volume.mirror && mirrorCard(volume.mirror)),
         make("h2", {}, "Settings"),
         table(["state", "goal", "schedule", "deleted files are kept", "snapshot directory"], [[volume.text,
@@ -280,7 +285,7 @@ const pages = {
     return [make("h1", {}, "Volumes"), more,
       table(["volume", "used", "files", "goal", { number: "snapshots" }, "schedule", { number: "deleted" }, "state"], shown.map((volume) => [
         { wide: link("volumes", volume.id, volume.id) }, usage(volume.bytes, volume.quota_bytes, bytes), usage(volume.files, volume.quota_files, count),
-        count(volume.goal), { number: count(volume.snapshots) }, schedule(volume), { number: bytes(volume.deleted_bytes) }, volume.text]),
+        count(volume.goal) + (volume.code === null ? "" : ", then " + volume.code), { number: count(volume.snapshots) }, schedule(volume), { number: bytes(volume.deleted_bytes) }, volume.text]),
       unlessFiltered("No volumes. martlet volume create makes one."))];
   },
 

@@ -101,7 +101,8 @@ struct ChunkServerServe: ParsableCommand {
         let index =
             memory.map { IndexConfiguration(memory: $0) }
             ?? IndexConfiguration(sharedBy: paths.count)
-        let worker = WorkerThread(target: target, name: name, logger: logger)
+        let worker = WorkerThreads(
+            target: target, name: name, disks: disks.usable.count, logger: logger)
         let running = DiskLoops(
             count: disks.usable.count, refusals: disks.refusals.map(\.message), worker: worker,
             logger: logger)

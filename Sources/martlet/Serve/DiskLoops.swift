@@ -20,10 +20,10 @@ final class DiskLoops: Sendable {
     /// Why disks on the command line were not started.
     private let refusals: Locked<[String]>
     private let count: Int
-    private let worker: WorkerThread
+    private let worker: WorkerThreads
     private let logger: Logger
 
-    init(count: Int, refusals: [String], worker: WorkerThread, logger: Logger) {
+    init(count: Int, refusals: [String], worker: WorkerThreads, logger: Logger) {
         self.refusals = Locked(refusals)
         self.worker = worker
         states = Locked([])

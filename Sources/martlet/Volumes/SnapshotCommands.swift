@@ -213,7 +213,7 @@ struct SnapshotSchedule: ParsableCommand {
             }
             let changed = try service.status(of: volume.id) ?? status
             try announceExpiry(in: changed, service)
-            print(VolumeReport([changed]), asJSON: json)
+            print(try VolumeReport(service, [changed]), asJSON: json)
         }
     }
 

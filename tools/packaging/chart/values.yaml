@@ -36,7 +36,7 @@ storageClass:
   name: martlet
   default: false
   reclaimPolicy: Delete
-  # goal, files and keepDeleted
+  # goal, files, keepDeleted, code and coldAfter
   parameters: {}
   mountOptions: []
 

@@ -1,0 +1,64 @@
+// The leader's reports on the erasure coding of volumes.
+
+import Base
+import FileTree
+import MasterState
+import Supervisor
+import Wire
+
+struct CodingReplies {
+    /// The most deletion orders that one reply examines.
+    private static let examinedOrders = 65_536
+
+    let jobs: LayerJobs
+    let supervisor: Supervisor
+    let context: MasterContext
+    private var tree: FileTree { context.metadata.tree }
+
+    /// Omits the volumes that a client key does not manage.
+    func report(on volumes: [VolumeID], for key: ClientKey?) -> CodingReport {
+        let hosts = context.metadata.hostsForNewCode
+        let visible = volumes.filter { id in key.map { tree.isManaged(id, by: $0) } ?? true }
+        return CodingReport(
+            isEnabled: tree.hasCodes, hosts: hosts.disks.map(UInt32.init),
+            countsServers: hosts.areServers, cellGoal: UInt8(context.goal.members),
+            deletions: deletions,
+            volumes: visible.compactMap { tree.volumes[$0] }.map { volume in
+                VolumeCodingStatus(
+                    volume: volume.id, options: volume.coding,
+                    code: tree.volumes.code(of: volume.id),
+                    coldAfterSeconds: tree.volumes.coldAfterSeconds(in: volume.id),
+                    codedBytes: tree.codedBytes(in: volume.id), obstacle: obstacle(in: volume.id))
+            })
+    }
+
+    var facts: CodingFacts {
+        var facts = supervisor.groups.facts(supervisor.cluster, context)
+        guard facts.isEnabled else { return facts }
+        for volume in tree.volumes.all where facts.blocked.count < CodingFacts.limit {
+            guard let obstacle = obstacle(in: volume.id),
+                let code = tree.volumes.code(of: volume.id)
+            else { continue }
+            facts.blocked.append(
+                CodingFacts.BlockedVolume(
+                    path: tree.path(of: volume.id), code: code, obstacle: obstacle))
+        }
+        return facts
+    }
+
+    private func obstacle(in volume: VolumeID) -> CodingObstacle? {
+        guard jobs.isMoving(volume) else { return nil }
+        return tree.volumes.code(of: volume).flatMap(supervisor.groups.obstacle)
+    }
+
+    private var deletions: DeletionProgress {
+        let (state, cluster) = (context.metadata, supervisor.cluster)
+        return DeletionProgress(
+            applied: state.applied,
+            unpinned: state.archive.hasPins ? state.archive.through : state.applied,
+            hasUnordered: tree.chunks.hasUnorderedDeletions, lastOrder: tree.chunks.lastOrder,
+            oldestOrder: tree.chunks.oldestOrder(among: Self.examinedOrders) {
+                cluster.configuration(ofServing: $0) != nil
+            })
+    }
+}

@@ -1,0 +1,102 @@
+// Derives the state of a group from the sets of its columns.
+
+import Base
+import FileTree
+import MasterState
+import Placement
+import Wire
+
+struct GroupState {
+    struct Column {
+        let set: SetID
+        let disk: DiskID
+        /// It serves, is undamaged, and has no accepted loss.
+        var isServing = false
+        /// It reports fewer chunks than it must have shards.
+        var lacksShards = false
+        /// No waiting will bring it back.
+        var isBroken = false
+        var stored: UInt64 = 0
+        var chunks: UInt32 = 0
+        /// Since when it does not serve.
+        var idleSince: Instant?
+    }
+    let group: StripeGroup
+    let columns: [Column]
+    /// A column has lacked shards for longer than its reports can lag behind the log.
+    var isShort = false
+
+    init(_ group: StripeGroup, _ sets: SetTable, _ context: MasterContext) {
+        self.group = group
+        columns = group.columns.compactMap { id in
+            sets.state(of: id, context).map { Column($0, context) }
+        }
+    }
+
+    var disks: [DiskID] { columns.map(\.disk) }
+    var isServing: Bool { columns.allSatisfy(\.isServing) }
+    var spare: Int { columns.count(where: isSound) - group.code.data }
+    func isSound(_ column: Column) -> Bool { column.isServing && !(isShort && column.lacksShards) }
+    /// The stored bytes of the largest column.
+    var stored: UInt64 { columns.map(\.stored).max() ?? 0 }
+
+    /// An estimate of the bytes that this group's own stripes have in one column.
+    var bytesPerColumn: UInt64 {
+        let largest = columns.max { $0.stored < $1.stored }
+        return stored / UInt64(max(1, largest?.chunks ?? 0)) * UInt64(group.stripes)
+    }
+
+    var status: GroupStatus {
+        GroupStatus(
+            id: group.key, code: group.code,
+            columns: columns.map {
+                GroupStatus.Column(set: $0.set, disk: $0.disk, isSound: isSound($0))
+            },
+            stripes: group.stripes, replacement: group.replacement)
+    }
+}
+
+extension GroupState.Column {
+    fileprivate init(_ state: SetState, _ context: MasterContext) {
+        self.init(set: state.id, disk: state.configuration.primary)
+        let report = state.primaryReport(context)
+        (stored, chunks) = (report?.stored ?? 0, report?.chunks ?? 0)
+        isBroken = state.condition.isDamaged || context.metadata.cluster.loss(of: set) != nil
+        isServing = state.isServing && !isBroken
+        idleSince = isServing ? nil : context.faults.downSince(disk) ?? state.idleSince
+        let shards = context.metadata.tree.stripes.groups(listing: set).reduce(0) {
+            $0 + $1.stripes
+        }
+        lacksShards = isServing && chunks < shards
+    }
+}
+
+extension ClusterView.Disk {
+    /// A shard never uses a disk's reserve, and needs some room for the records' headers.
+    func hasRoom(for bytes: UInt64) -> Bool { free > bytes + bytes / 16 }
+}
+
+extension LiveCluster {
+    func columnSearch(for code: ErasureCode) -> ColumnSearch {
+        ColumnSearch(code, in: views.cell, hosts: views.hosts)
+    }
+
+    /// Whether the disk can take new shards now.
+    func takesShards(_ disk: ClusterView.Disk, _ context: MasterContext) -> Bool {
+        views.cell.obstacle(disk.id) == nil && servers.hasReported(disk.server)
+            && context.disk(disk.id).map(servers.refusesData) == false
+    }
+
+    /// Whether a column may get a member on the disk. With a `source`, the move must not crowd a
+    /// host either. True for every other set.
+    func admits(
+        _ disk: DiskID, to column: SetID, replacing source: DiskID? = nil, _ context: MasterContext
+    ) -> Bool {
+        context.metadata.tree.stripes.groups(listing: column).allSatisfy { group in
+            let others = context.metadata.disks(of: group.columns, except: column)
+            let search = columnSearch(for: group.code)
+            return source.map { search.isSubstitute(disk, for: $0, beside: others) }
+                ?? search.admits(disk, beside: others)
+        }
+    }
+}

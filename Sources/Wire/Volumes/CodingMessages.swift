@@ -1,0 +1,165 @@
+// The leader's reports on erasure coding. They require `Feature.coding`.
+
+package import Base
+
+/// Why no group of a code takes new stripes.
+package enum CodingObstacle: UInt8, CaseIterable, Coded {
+    /// Too few hosts or disks are up, and neither drained nor in maintenance.
+    case tooFewDisks = 1
+    case full
+}
+
+package struct VolumeCodingStatus: Hashable, Listed {
+    package var volume: VolumeID
+    package var options: CodingOptions
+    /// The own or inherited values.
+    package var code: ErasureCode?
+    package var coldAfterSeconds: UInt32
+    /// The length of the coded layers, including those of nested volumes.
+    package var codedBytes: UInt64
+    /// Nil unless cold data is waiting.
+    package var obstacle: CodingObstacle?
+
+    package init(
+        volume: VolumeID, options: CodingOptions, code: ErasureCode?, coldAfterSeconds: UInt32,
+        codedBytes: UInt64, obstacle: CodingObstacle?
+    ) {
+        (self.volume, self.options, self.code) = (volume, options, code)
+        (self.coldAfterSeconds, self.codedBytes) = (coldAfterSeconds, codedBytes)
+        self.obstacle = obstacle
+    }
+    package static let fields = Fields(
+        Self.init, Field(\.volume), Field(\.options), Field(\.code), Field(\.coldAfterSeconds),
+        Field(\.codedBytes), Field(\.obstacle))
+}
+
+/// How far the deletion of released chunks has come in the whole cell.
+package struct DeletionProgress: Hashable, Listed {
+    package var applied: Slot
+    /// The archive keeps no chunk that was released up to this slot (A4).
+    package var unpinned: Slot
+    /// Some released chunks are in no deletion order yet.
+    package var hasUnordered: Bool
+    package var lastOrder: UInt64
+    /// The oldest order that a serving set has yet to confirm.
+    package var oldestOrder: UInt64?
+
+    package init(
+        applied: Slot, unpinned: Slot, hasUnordered: Bool, lastOrder: UInt64, oldestOrder: UInt64?
+    ) {
+        (self.applied, self.unpinned, self.hasUnordered) = (applied, unpinned, hasUnordered)
+        (self.lastOrder, self.oldestOrder) = (lastOrder, oldestOrder)
+    }
+    package static let fields = Fields(
+        Self.init, Field(\.applied), Field(\.unpinned), Field(\.hasUnordered), Field(\.lastOrder),
+        Field(\.oldestOrder))
+}
+
+/// The reply to `VolumeQuery.coding`.
+package struct CodingReport: Hashable, Listed {
+    /// The cell has had a code, and refuses older releases.
+    package var isEnabled: Bool
+    /// The number of disks of each host that a new code could use.
+    package var hosts: [UInt32]
+    /// The cell is on one machine, so each chunk server counts as a host.
+    package var countsServers: Bool
+    package var cellGoal: UInt8
+    package var deletions: DeletionProgress
+    package var volumes: [VolumeCodingStatus]
+
+    package init(
+        isEnabled: Bool, hosts: [UInt32], countsServers: Bool, cellGoal: UInt8,
+        deletions: DeletionProgress, volumes: [VolumeCodingStatus]
+    ) {
+        (self.isEnabled, self.hosts, self.countsServers) = (isEnabled, hosts, countsServers)
+        (self.cellGoal, self.deletions, self.volumes) = (cellGoal, deletions, volumes)
+    }
+    package static let fields = Fields(
+        Self.init, Field(\.isEnabled), Field(\.hosts), Field(\.countsServers), Field(\.cellGoal),
+        Field(\.deletions),
+        Field(\.volumes, atMost: VolumeQuery.page))
+}
+
+/// A group as the leader sees it.
+package struct GroupStatus: Hashable, Listed {
+    package struct Column: Hashable, Listed {
+        package var set: SetID
+        package var disk: DiskID
+        /// It is up and undamaged, and has all its shards.
+        package var isSound: Bool
+
+        package init(set: SetID, disk: DiskID, isSound: Bool) {
+            (self.set, self.disk, self.isSound) = (set, disk, isSound)
+        }
+        package static let fields = Fields(Self.init, Field(\.set), Field(\.disk), Field(\.isSound))
+    }
+    /// The most sets in one query.
+    package static let page = 256
+
+    package var id: SetID
+    package var code: ErasureCode
+    package var columns: [Column]
+    package var stripes: UInt32
+    package var replacement: SetID?
+
+    package init(
+        id: SetID, code: ErasureCode, columns: [Column], stripes: UInt32, replacement: SetID?
+    ) {
+        (self.id, self.code, self.columns) = (id, code, columns)
+        (self.stripes, self.replacement) = (stripes, replacement)
+    }
+
+    /// The *spare count*: how many more columns the group can lose. Its stripes cannot be decoded
+    /// if this is negative.
+    package func spare(without disks: Set<DiskID> = []) -> Int {
+        columns.count { $0.isSound && !disks.contains($0.disk) } - code.data
+    }
+
+    package static let fields = Fields(
+        Self.init, Field(\.id), Field(\.code), Field(\.columns, atMost: 16), Field(\.stripes),
+        Field(\.replacement))
+}
+
+/// The totals of all stripes, for `status` and `health`.
+package struct CodingFacts: Hashable, Coded {
+    package struct BlockedVolume: Hashable, Listed {
+        package var path: [UInt8]
+        package var code: ErasureCode
+        package var obstacle: CodingObstacle
+
+        package init(path: [UInt8], code: ErasureCode, obstacle: CodingObstacle) {
+            (self.path, self.code, self.obstacle) = (path, code, obstacle)
+        }
+        package static let fields = Fields(
+            Self.init, Field(\.path), Field(\.code), Field(\.obstacle))
+    }
+    /// The most entries of each list.
+    package static let limit = 16
+
+    package var isEnabled = false
+    package var countsServers = false
+    /// The length of all coded layers, and the stored bytes of the shards that must be rebuilt.
+    package var codedBytes: UInt64 = 0
+    package var rebuildBytes: UInt64 = 0
+    /// The number of groups whose stripes lack shards, and the most endangered ones.
+    package var degradedCount: UInt64 = 0
+    package var degraded: [GroupStatus] = []
+    /// Columns that should move to a host with fewer shards.
+    package var crowded: [SetID] = []
+    package var blocked: [BlockedVolume] = []
+    /// The columns of a restored cell stay until `meta discard`.
+    package var keepsGroups = false
+
+    package init() {}
+
+    package func encode(into writer: inout ByteWriter) {
+        writer.put(isEnabled, countsServers, codedBytes, rebuildBytes, degradedCount)
+        writer.put(degraded, crowded, blocked, keepsGroups)
+    }
+    package init(from reader: inout ByteReader) throws(DecodeError) {
+        (isEnabled, countsServers) = try (reader.get(), reader.get())
+        (codedBytes, rebuildBytes, degradedCount) = try (reader.get(), reader.get(), reader.get())
+        (degraded, crowded) = try (reader.get(atMost: Self.limit), reader.get(atMost: Self.limit))
+        (blocked, keepsGroups) = try (reader.get(atMost: Self.limit), reader.get())
+    }
+}

@@ -1,0 +1,202 @@
+// The settings of a volume on the command line: their checks, and their application.
+
+import ArgumentParser
+import Base
+import Client
+import ClientAdmin
+import Glibc
+import MartletAdmin
+import MartletKit
+import VolumeTools
+import Wire
+
+struct VolumeOptions: ParsableArguments {
+    @Option(help: "The quota on the sum of file sizes, such as 1TiB, or `none`.")
+    var size: String?
+    @Option(help: "The quota on files and directories, such as 50000, 50k or 1M, or `none`.")
+    var files: String?
+    @Option(help: "The limit on the volume's metadata, such as 1GiB, `none` or `inherit`.")
+    var metadata: String?
+    @Option(help: "The number of replicas, from 1 to \(Limits.volumeGoal), or `inherit`.")
+    var goal: String?
+    @Option(help: "The erasure code of cold data, such as 4+2, `none` or `inherit`.")
+    var code: String?
+    @Option(help: "How long a file must be unchanged to be coded, or `inherit`. Default: 1h.")
+    var coldAfter: String?
+    @Option(help: "How long deleted files are kept, such as 7d or 0, or `inherit`. Default: 1d.")
+    var keepDeleted: String?
+    @Option(help: "The name of the hidden directory of snapshots. Default: .snapshots.")
+    var snapshotDir: String?
+
+    /// The given options, quoted for a shell.
+    private var arguments: [String] {
+        let all: [(String, String?)] = [
+            ("size", size), ("files", files), ("metadata", metadata), ("goal", goal),
+            ("code", code), ("cold-after", coldAfter), ("keep-deleted", keepDeleted),
+            ("snapshot-dir", snapshotDir),
+        ]
+        return all.compactMap { name, value in value.map { "--\(name) \($0.shellQuoted)" } }
+    }
+    var isEmpty: Bool { arguments.isEmpty }
+
+    /// The command that applies these settings to an existing volume.
+    func command(for path: RemotePath) -> String {
+        "martlet volume set \(String(path: path.bytes).shellQuoted) "
+            + arguments.joined(separator: " ")
+    }
+
+    /// Warns of valid settings that are probably not what the operator means.
+    /// Refuses those that the key cannot change.
+    func review(_ service: VolumeService, mayAsk: Bool = false) throws(MartletError) {
+        guard metadata == nil || service.fileSystem.ownKey == nil else {
+            throw MartletError(
+                .denied, "--metadata protects the masters' memory, so it needs the cell's key")
+        }
+        if let seconds = keepDeleted.flatMap({ UInt32($0) }), seconds > 0 {
+            let warning =
+                "--keep-deleted \(seconds) has no unit, so it means \(seconds) seconds; "
+                + "for days, use \(seconds)d"
+            if mayAsk, isatty(0) == 1, isatty(2) == 1 {
+                try confirm(warning)
+            } else {
+                Warnings.report(warning)
+            }
+        }
+        // A client key cannot list the chunk servers.
+        guard let goal = goal.flatMap({ Int($0) }).map(Redundancy.init(members:)),
+            service.fileSystem.ownKey == nil
+        else { return }
+        let servers = try attempt("status") { () throws(FileError) in
+            try service.fileSystem.admin.status().servers.count
+        }
+        guard goal.isShort(servers) else { return }
+        let effect =
+            goal.acceptsWrites(with: servers)
+            ? "the volume lacks that redundancy" : "writes can block"
+        Warnings.report(
+            "the goal \(goal) needs \(goal) chunk servers, but the cell has \(servers). Until you "
+                + "add the missing servers or lower the goal, "
+                + effect)
+    }
+
+    /// Refuses a code that does not fit the cell, and asks before one that has a cost. `volume` is
+    /// nil if it does not exist yet.
+    func reviewCode(
+        of volume: VolumeStatus?, at path: RemotePath, _ service: VolumeService, isConfirmed: Bool
+    ) throws(MartletError) {
+        guard code != nil || coldAfter != nil else { return }
+        guard let cell = try service.coding(of: volume.map { [$0.volume.id] } ?? []) else {
+            throw .olderMasters
+        }
+        guard let new = try applied(to: CodingOptions()).ownCode,
+            new != cell.volumes.first?.options.ownCode
+        else { return }
+        let choice = try CodeChoice(new, in: cell)
+        guard cell.isEnabled || service.fileSystem.ownKey == nil else {
+            throw MartletError(.denied, "the first code of a cell needs the cell's key")
+        }
+        let own = goal == nil ? volume.map { Int($0.goal) } : goal.flatMap { Int($0) }
+        let inherited = Int(try service.enclosingGoal(of: path) ?? cell.cellGoal)
+        let weakness = choice.warning(against: Redundancy(members: own ?? inherited))
+        let upgrade = "after its first code, the cell refuses older releases of Martlet for good"
+        guard isConfirmed || weakness == nil && cell.isEnabled else {
+            return try confirm(
+                (weakness ?? choice.survival) + (cell.isEnabled ? "" : "; " + upgrade))
+        }
+        Warnings.report(weakness ?? choice.survival)
+    }
+
+    fileprivate func applied(to old: CodingOptions) throws(MartletError) -> CodingOptions {
+        var options = old
+        try options.apply(code: code, coldAfter: coldAfter, names: ("--code", "--cold-after"))
+        return options
+    }
+
+    /// Refuses an invalid value before the command changes anything.
+    func check() throws(MartletError) {
+        _ = try (metadataLimit(), applied(to: VolumeSettings()), applied(to: CodingOptions()))
+    }
+
+    func applied(to old: VolumeSettings) throws(MartletError) -> VolumeSettings {
+        var settings = old
+        if let size {
+            settings.quota.bytes =
+                size == "none" ? .max : UInt64(try Amounts.size(size, of: "--size", atLeast: 1))
+        }
+        if let files {
+            settings.quota.files = files == "none" ? .max : try Amounts.count(files, of: "--files")
+        }
+        if let goal {
+            settings.goal = UInt8(goal)
+            guard goal == "inherit" || (1...Limits.volumeGoal).contains(settings.goal ?? 0) else {
+                throw MartletError(
+                    .usage, "--goal '\(goal)': expected 1 to \(Limits.volumeGoal), or inherit")
+            }
+        }
+        if let keepDeleted {
+            settings.keepDeletedSeconds =
+                keepDeleted == "inherit"
+                ? nil : try Amounts.seconds(keepDeleted, of: "--keep-deleted")
+        }
+        if let snapshotDir {
+            settings.snapshotDirectory = Array(try snapshotName(snapshotDir, "--snapshot-dir").utf8)
+        }
+        return settings
+    }
+
+    /// The value of `--metadata` as the masters store it.
+    fileprivate func metadataLimit() throws(MartletError) -> UInt64? {
+        guard let metadata, metadata != "inherit" else { return nil }
+        return metadata == "none"
+            ? .max : UInt64(try Amounts.size(metadata, of: "--metadata", atLeast: 1))
+    }
+}
+
+extension VolumeService {
+    /// The goal of the volume around a path, which need not exist.
+    fileprivate func enclosingGoal(of path: RemotePath) throws(MartletError) -> UInt8? {
+        for count in (0..<path.names.count).reversed() {
+            do throws(MartletError) {
+                let parent = try resolve(RemotePath(names: Array(path.names.prefix(count))))
+                return try status(of: parent.volume)?.goal
+            } catch {
+                guard error.status == .notFound else { throw error }
+            }
+        }
+        return nil
+    }
+
+    /// Changes the settings of a volume, and prints it.
+    func configure(_ volume: VolumeStatus, _ options: VolumeOptions, asJSON: Bool)
+        throws(MartletError)
+    {
+        let settings = try options.applied(to: volume.volume.settings)
+        let (id, limit) = (volume.volume.id, try options.metadataLimit())
+        let oldCoding = try codingOptions(of: volume)
+        let coding = try options.applied(to: oldCoding)
+        var changes: [(name: String, change: VolumeChange)] = []
+        if settings != volume.volume.settings { changes.append(("", .configure(id, settings))) }
+        if options.metadata != nil, limit != volume.volume.supplement.metadataLimit {
+            changes.append(("--metadata", .limitMetadata(id, limit)))
+        }
+        if coding != oldCoding { changes.append(("--code, --cold-after", .setCoding(id, coding))) }
+        for (index, (_, change)) in changes.enumerated() {
+            do throws(MartletError) {
+                try perform(change, volume.path.name)
+            } catch {
+                guard index > 0 else { throw error }
+                let unset = changes[index...].map(\.name).joined(separator: ", ")
+                throw MartletError(.partlyDone, "all settings but \(unset) were set: \(error)")
+            }
+        }
+        let changed = try list(at: volume.volume.root).volumes.first ?? volume
+        if changed.metadata.isAtLimit { Warnings.report("\(Refusal(.metadataLimit, 0))") }
+        if changed.goal != volume.goal, changed.snapshots > 0 {
+            Warnings.report(
+                "existing snapshots keep their goal. If the new goal is higher, up to "
+                    + "\(Amounts.human(changed.used.bytes)) of files are stored a second time "
+                    + "until those snapshots are removed")
+        }
+        print(try VolumeReport(self, [changed]), asJSON: asJSON)
+    }
+}

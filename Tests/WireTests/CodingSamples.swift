@@ -1,0 +1,70 @@
+// Random messages of erasure coding.
+
+import Base
+import Wire
+
+extension Samples {
+    private mutating func code() -> ErasureCode {
+        ErasureCode.all[random.below(ErasureCode.all.count)]
+    }
+
+    private mutating func options() -> CodingOptions {
+        let codes: [ErasureCode??] = [.none, .some(nil), code()]
+        return CodingOptions(code: codes[random.below(3)], coldAfterSeconds: flag() ? 10 : nil)
+    }
+
+    private mutating func codedLayer() -> ChunkLayer {
+        let (code, length) = (code(), UInt32(1 + random.below(Limits.chunk)))
+        var layer = ChunkLayer(
+            chunk: chunk(), set: name(),
+            bounds: LayerBounds(truncation: number(), length: length, isFrozen: true))
+        layer.stripe = Stripe(
+            name(), code: code, length: length, columns: (0..<code.width).map { _ in name() })
+        return layer
+    }
+
+    mutating func codingChanges() -> [Change] {
+        let stored = StoredStripe(
+            layer: chunk(), stripe: name(), group: name(),
+            numbers: list { SetNumber(set: $0.name(), number: $0.name()) })
+        var bypass = LayerBypass(
+            target: chunk(), skipped: [chunk()], next: nil,
+            number: SetNumber(set: name(), number: name()))
+        bypass.stripe = StripeID(rawValue: 9)
+        let changes: [VolumeChange] = [
+            .setCoding(name(), options()), .freezeCold(name()),
+            .beginEncoding(chunk(), group: name()), .finishEncoding(stored),
+            .cancelEncoding(chunk(), name()), .moveStripe(stored), .bypass(bypass),
+        ]
+        return changes.map(Change.volume)
+    }
+
+    mutating func codingReplies() -> [MetadataReply] {
+        let group = GroupStatus(
+            id: name(), code: code(),
+            columns: list {
+                GroupStatus.Column(set: $0.name(), disk: $0.name(), isSound: $0.flag())
+            },
+            stripes: number(), replacement: flag() ? name() : nil)
+        var facts = CodingFacts()
+        (facts.isEnabled, facts.codedBytes, facts.degraded) = (flag(), number(), [group])
+        facts.blocked = [CodingFacts.BlockedVolume(path: bytes(), code: code(), obstacle: .full)]
+        let volume = VolumeCodingStatus(
+            volume: name(), options: options(), code: code(), coldAfterSeconds: number(),
+            codedBytes: number(), obstacle: flag() ? .tooFewDisks : nil)
+        let report = CodingReport(
+            isEnabled: flag(), hosts: list { $0.number() }, countsServers: flag(), cellGoal: 3,
+            deletions: DeletionProgress(
+                applied: name(), unpinned: name(), hasUnordered: flag(), lastOrder: number(),
+                oldestOrder: nil), volumes: [volume])
+        let jobs: [LayerJob] = [
+            .freeze(name(), index: number()), .encode(chunk()),
+            .rebuild(codedLayer(), into: codedLayer()),
+        ]
+        return [
+            .outcome(.encoding(codedLayer(), into: codedLayer())), .cell(.coding(facts)),
+            .cell(.groups([group])), .volume(.coding(report)), .volume(.isInUse(flag())),
+            .volume(.jobs(jobs, isSweeping: flag())), .volume(.paths([bytes()], next: 7)),
+        ]
+    }
+}
