@@ -219,7 +219,7 @@ final class StripesScenario: CodedCell, Scenario, @unchecked Sendable {
                     try program.files.read(open, at: UInt64(offset), into: $0)
                 }
             }
-            let offset = (2 * stripe.rows - 1) * Limits.block - 1_000
+            let offset = stripe.rows * Limits.block + 80_000
             try read(at: offset)
             expect(
                 bytes[...] == file.content[offset..<offset + 1_000], "content", "a surviving shard")
