@@ -67,7 +67,9 @@ package final class LayerWorker: Sendable {
             var hasFailed = false
             for job in jobs where !cancellation.isCancelled {
                 let result = perform(job)
-                if result == .declined || job.isRebuild && result != .done { declined.append(job) }
+                if job.concernsStripe ? result != .done : result == .declined {
+                    declined.append(job)
+                }
                 if result == nil { hasFailed = true }
                 lastJob = BootClock.now()
             }

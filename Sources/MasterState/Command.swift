@@ -39,7 +39,9 @@ package struct Command: Hashable, Sendable {
         /// Records the current state of a chunk server and its disks. -> done or conflict
         case registerServer(ServerRecord, disks: [DiskRecord])
         /// A new set in epoch 1 on these disks. Goal 0 follows the cell. -> set or conflict
-        case createSet(members: [DiskID], primary: DiskID, minMembers: UInt8 = 1, goal: UInt8 = 0)
+        case createSet(
+            members: [DiskID], primary: DiskID, minMembers: UInt8 = 1, goal: UInt8 = 0,
+            medium: Medium? = nil)
         /// Compare-and-set (C1). Takes effect if the epoch follows the current one, the primary is
         /// a current member (C2), and at most one member is new: a learner that has caught up (C9).
         /// `incarnations` is in member order (C10). -> set or conflict
@@ -111,7 +113,7 @@ package struct Command: Hashable, Sendable {
         case coldBarrier(VolumeID)
         /// A new group, with a new column on each disk. A replacement shares the old group's column
         /// where the disk is nil. The group gets the last set identifier. -> done or conflict
-        case createGroup(ErasureCode, [DiskID?], replacing: SetID?)
+        case createGroup(GroupClass, [DiskID?], replacing: SetID?)
         /// Closes an unused group, or removes one whose closing is archived. -> done or conflict
         case endGroup(SetID)
     }

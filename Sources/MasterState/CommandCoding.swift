@@ -40,8 +40,9 @@ extension Command {
         case .correctDate(let date): writer.put(tag: 41, date)
         case .listAbsentDisks(let disks): writer.put(tag: 42, disks)
         case .registerServer(let server, let disks): writer.put(tag: 5, server, disks)
-        case .createSet(let members, let primary, let minMembers, let goal):
-            writer.put(tag: 6, members, primary, minMembers | goal << 4)
+        case .createSet(let members, let primary, let minMembers, let goal, let medium):
+            writer.put(tag: medium == nil ? 6 : 46, members, primary, minMembers | goal << 4)
+            medium?.encode(into: &writer)
         case .changeEpoch(let configuration, let incarnations):
             writer.put(tag: 7, configuration, incarnations)
         case .setFull(let set): writer.put(tag: 8, set)
@@ -72,7 +73,7 @@ extension Command {
         case .freeLocks(let session): writer.put(tag: 39, session)
         case .scheduledSnapshot(let volume, let identity): writer.put(tag: 28, volume, identity)
         case .coldBarrier(let volume): writer.put(tag: 43, volume)
-        case .createGroup(let code, let disks, let old): writer.put(tag: 44, code, disks, old)
+        case .createGroup(let kind, let disks, let old): writer.put(tag: 44, kind, disks, old)
         case .endGroup(let group): writer.put(tag: 45, group)
         }
     }
@@ -108,7 +109,7 @@ extension Command {
         case 3: action = .tick
         case 4: action = try .begin(round: reader.get(), leader: reader.get())
         case 5: action = try .registerServer(reader.get(), disks: reader.get(atMost: Bound.list))
-        case 6: action = try readNewSet(&reader)
+        case 6, 46: action = try readNewSet(&reader, hasMedium: tag == 46)
         case 7:
             action = try .changeEpoch(reader.get(), incarnations: reader.get(atMost: Bound.list))
         case 8: action = try .setFull(reader.get())
@@ -195,8 +196,12 @@ extension ByteReader {
 }
 
 /// The goal shares a byte with `minMembers`, so a cell without volumes logs what it always did.
-private func readNewSet(_ reader: inout ByteReader) throws(DecodeError) -> Command.Action {
+private func readNewSet(_ reader: inout ByteReader, hasMedium: Bool) throws(DecodeError)
+    -> Command.Action
+{
     let members: [DiskID] = try reader.get(atMost: Bound.list)
     let (primary, last) = (try reader.read(DiskID.self), try reader.read(UInt8.self))
-    return .createSet(members: members, primary: primary, minMembers: last & 0x0F, goal: last >> 4)
+    return .createSet(
+        members: members, primary: primary, minMembers: last & 0x0F, goal: last >> 4,
+        medium: hasMedium ? try Medium(from: &reader) : nil)
 }

@@ -83,8 +83,9 @@ package struct MasterState: Sendable {
         case .raise(let format): raise(format)
         case .balance(let plan):
             do throws(Refusal) { try balance(plan) } catch { return .refused(error) }
-        case .createSet(let members, let primary, let minMembers, let goal):
-            return cluster.createSet(members, primary, minMembers, goal: goal)
+        case .createSet(let members, let primary, let minMembers, let goal, let medium):
+            let setClass = SetClass(goal: goal, medium: medium)
+            return cluster.createSet(members, primary, minMembers, of: setClass)
         case .changeEpoch(let configuration, let incarnations):
             return changeEpoch(configuration, incarnations)
         case .adoptSet(let configuration, let base, let incarnations):
@@ -117,8 +118,8 @@ package struct MasterState: Sendable {
         case .skipRestore(let number): return skipRestore(number)
         case .coldBarrier(let volume):
             return tree.passColdBarrier(of: volume, at: date, format: format)
-        case .createGroup(let code, let disks, let old):
-            return createGroup(code, on: disks, replacing: old)
+        case .createGroup(let groupClass, let disks, let old):
+            return createGroup(groupClass, on: disks, replacing: old)
         case .endGroup(let group): return endGroup(group)
         case .scheduledSnapshot(let volume, let identity):
             return tree.takeScheduledSnapshot(

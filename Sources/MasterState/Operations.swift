@@ -36,6 +36,8 @@ extension MasterState {
             case .abandonSet(let set, let epoch, let chunks, let disk):
                 return try abandon(set, epoch, chunks: chunks, on: disk)
             case .auditSet(let set): try cluster.noteLostWrites(of: set)
+            case .setMedium(let disk, let medium, let isDetected):
+                try cluster.setMedium(of: disk, to: medium, isDetected: isDetected, &events)
             case .together(let operations, _): try operateTogether(operations)
             case .emptyTrash: cluster.emptyTrash(&events)
             case .discard(let leftovers): try discard(leftovers)
@@ -107,9 +109,23 @@ extension MasterState {
         -> Outcome
     {
         guard admits(configuration.members, to: configuration.set) else { return .conflict }
-        return cluster.changeEpoch(
+        let outcome = cluster.changeEpoch(
             configuration, incarnations, enforcedGoal: settings.enforcedGoal, at: time, &rebalancer,
             &events)
+        if case .set = outcome, cluster.separatesMedia, configuration.goal == 0,
+            hasUnusedClass(configuration.set)
+        {
+            cluster.clearMedium(of: configuration.set)
+        }
+        return outcome
+    }
+
+    /// Whether a set is empty, and no volume uses its class. It reverts to the cell's class in its
+    /// next epoch (V12).
+    package func hasUnusedClass(_ id: SetID) -> Bool {
+        guard let set = cluster.set(id) else { return false }
+        return set.setClass != .cell && !set.isColumn && set.chunks == 0
+            && !tree.setClasses.contains(set.setClass)
     }
 
     /// The record that a set must have before it serves, unless its loss was accepted (C30).

@@ -48,11 +48,12 @@ package struct ClusterView: Hashable, Sendable {
         package var isGray: Bool
         /// A write or flush failed there (S4).
         package var hasFailed: Bool
+        package var medium: Medium
 
         package init(
             id: DiskID, server: ServerID, capacity: UInt64, used: UInt64,
             recentBytes: UInt64 = 0, queue: UInt32 = 0, flushTime: UInt32 = 0,
-            isGray: Bool = false, hasFailed: Bool = false
+            isGray: Bool = false, hasFailed: Bool = false, medium: Medium = .ssd
         ) {
             self.id = id
             self.server = server
@@ -63,7 +64,10 @@ package struct ClusterView: Hashable, Sendable {
             self.flushTime = flushTime
             self.isGray = isGray
             self.hasFailed = hasFailed
+            self.medium = medium
         }
+        /// Nil stands for any medium.
+        package func has(_ wanted: Medium?) -> Bool { wanted == nil || wanted == medium }
         /// Bytes that are free.
         package var free: UInt64 { capacity > used ? capacity - used : 0 }
         /// Of the capacity, 0 to 100; a disk without capacity is full.
@@ -130,6 +134,10 @@ package struct ClusterView: Hashable, Sendable {
     package var setSize = Limits.setStored
     /// Which servers cannot connect to each other.
     package var links = LinkMap()
+    /// The medium that the set or group which is being placed prefers.
+    package var medium: Medium?
+    /// Some sets ask for a medium, so plans move no replica to another one.
+    package var separatesMedia = false
     /// Servers in maintenance, where enough others are there for new data.
     private var avoided: Set<ServerID> = []
 
@@ -252,6 +260,25 @@ package struct ClusterView: Hashable, Sendable {
         avoided = new
         for (index, disk) in disks.enumerated() where changed.contains(disk.server) {
             if let server = server(disk.server) { sites[index].obstacle = obstacle(disk, server) }
+        }
+    }
+
+    /// Whether the disk has another medium than the set or group that is being placed.
+    package func isForeign(_ disk: Disk) -> Bool { !disk.has(medium) }
+
+    /// Prefers a medium. Other disks stand in for missing ones (E18), but if too few servers are
+    /// left for writing because their disks are full, new chunks get ENOSPC (E17).
+    package mutating func prefer(_ wanted: Medium, for goal: Redundancy) {
+        medium = wanted
+        let own = zip(disks, sites).filter { $0.0.medium == wanted }.map { $0.1 }
+        let (usable, full) = (
+            Set(own.filter { $0.obstacle == nil }.map(\.unit)),
+            own.filter { $0.obstacle == .isFull }.map(\.unit)
+        )
+        if !goal.acceptsWrites(with: usable.count),
+            goal.acceptsWrites(with: usable.union(full).count)
+        {
+            takesFull = true
         }
     }
 

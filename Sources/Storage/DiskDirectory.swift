@@ -74,7 +74,7 @@ struct DiskDirectory {
         access = Self.probe(path + "/probe")
         allowsAsyncReads =
             access != .cached && Hardware.readsWithoutWaiting(in: segments)
-            && Hardware.kind(ofDevice: space.fileSystem) == .solidState
+            && Hardware.kind(ofDevice: space.fileSystem) == .ssd
     }
 
     /// Lets another process open the folder. Nothing of it may be used afterwards.

@@ -1,17 +1,17 @@
 // What the kernel reports about a disk's device and the host's memory.
 
+import Base
 import Glibc
-import Store
 
 package enum Hardware {
     /// The kind of the block device with this number. File systems without a device of their own,
     /// such as btrfs and ZFS, count as solid state. So do virtual disks, which claim to rotate
     /// whatever is behind them.
-    static func kind(ofDevice device: UInt64) -> DiskKind {
+    static func kind(ofDevice device: UInt64) -> Medium {
         let major = device >> 8 & 0xFFF | device >> 32 & 0xFFFF_F000
         let minor = device & 0xFF | device >> 12 & 0xFFFF_FF00
         guard let resolved = realpath("/sys/dev/block/\(major):\(minor)", nil) else {
-            return .solidState
+            return .ssd
         }
         defer { free(resolved) }
         let path = String(cString: resolved)
@@ -21,7 +21,7 @@ package enum Hardware {
         // A partition has the queue of its parent.
         let flag =
             number(in: path + "/queue/rotational") ?? number(in: path + "/../queue/rotational")
-        return flag == 1 && !isVirtual ? .rotational : .solidState
+        return flag == 1 && !isVirtual ? .hdd : .ssd
     }
 
     /// Whether a directory is on ext4 or XFS. Some other file systems accept RWF_NOWAIT, but read

@@ -155,7 +155,7 @@ package final class PosixDisk: Sendable {
 // The threads.
 extension PosixDisk {
     /// A hard disk has one arm; the second thread only keeps it busy between reads.
-    private var readThreads: Int { inventory.kind == .rotational ? 2 : 8 }
+    private var readThreads: Int { inventory.kind == .hdd ? 2 : 8 }
 
     func enqueue(read effect: DiskEffect) {
         var needsThread = false

@@ -11,8 +11,8 @@ package import Wire
 struct CellConditions: Equatable, Sendable {
     var goal: Redundancy?
     var enforcedGoal: Redundancy?
-    /// The fixed goals of volumes, in ascending order.
-    var volumeGoals: [UInt8] = []
+    /// The classes of volumes, in ascending order of their goals.
+    var setClasses: [SetClass] = []
     var trashTime = Interval.zero
     var adoption = Adoption.notOrdered
     var unreportedDisk: DiskID?
@@ -23,7 +23,7 @@ struct CellConditions: Equatable, Sendable {
 
     init(_ cluster: LiveCluster, _ context: MasterContext) {
         (goal, enforcedGoal) = (context.goal, context.metadata.settings.enforcedGoal)
-        (volumeGoals, trashTime) = (context.metadata.tree.volumeGoals, context.trashTime)
+        (setClasses, trashTime) = (context.metadata.tree.setClasses, context.trashTime)
         (adoption, unusedRestore) = (
             context.metadata.restore.adoption, context.metadata.unusedRestore
         )
@@ -60,6 +60,12 @@ package struct LiveCluster: Sendable {
         reviews.addSets(on: disk)
     }
 
+    /// Drops what is derived from the records of the servers.
+    mutating func forgetServers() {
+        servers.forgetNames()
+        views.forgetHosts()
+    }
+
     /// Starts to probe the link between the servers of two disks.
     mutating func suspectLink(_ one: DiskID, _ other: DiskID, _ context: MasterContext) {
         guard let one = context.disk(one), let other = context.disk(other) else { return }
@@ -73,7 +79,7 @@ package struct LiveCluster: Sendable {
 
     /// The lowest and the highest goal of the cell and its volumes.
     package func goals(_ context: MasterContext) -> ClosedRange<Redundancy> {
-        let (cell, fixed) = (context.goal, conditions.volumeGoals)
+        let (cell, fixed) = (context.goal, conditions.setClasses.map(\.goal).filter { $0 != 0 })
         let lowest = min(cell, cell.overridden(by: fixed.first ?? 0))
         return lowest...max(cell, cell.overridden(by: fixed.last ?? 0))
     }
@@ -85,6 +91,15 @@ package struct LiveCluster: Sendable {
         let reports = servers.table.states.flatMap(servers.diskReports)
         let full = reports.count { !$0.hasFailed && $0.used > $0.capacity - $0.capacity / 20 }
         return full > 0 && context.goal.isShort(max(reports.count, disks.count) - full)
+    }
+
+    /// Whether the disks for a volume's class are full.
+    package func isFull(_ setClass: SetClass) -> Bool { views.full.contains(setClass) }
+    package func isCrowded(_ setClass: SetClass) -> Bool { views.isCrowded(setClass) }
+
+    /// Whether a new chunk can get no set, not even one that would refuse its data.
+    package func refusesChunks(of setClass: SetClass) -> Bool {
+        isFull(setClass) && views[setClass]?.sets.isEmpty == true && !reviews.isCatchingUp
     }
 
     /// Whether writers need new sets before they ask for them, because a disk is filling early.

@@ -103,15 +103,17 @@ package struct Supervisor: Sendable {
         _ action: Command.Action, _ outcome: Outcome, _ context: inout MasterContext
     ) {
         switch action {
-        case .registerServer: cluster.servers.forgetNames()
+        case .registerServer: cluster.forgetServers()
+        case .client(_, _, _, .volume(.setCoding)): cluster.views.forgetHosts()
         case .listAbsentDisks(let disks):
             cluster.servers.listAbsent(disks)
             cluster.reviews.addAllSets()
         case .client(_, _, _, .operate(.allow)), .client(_, _, _, .operate(.renewKey)):
             if context.isSmallCell { announceKeys(context) }
         case .operate(let operation), .client(_, _, _, .operate(let operation)):
-            cluster.servers.forgetNames()
+            cluster.forgetServers()
             if operation.changesAnySet { cluster.reviews.addAllSets() }
+            for disk in operation.disksWithNewMedium { cluster.reviews.addSets(on: disk) }
             rounds.request()
         case .createGroup, .endGroup, .client(_, _, _, .volume(.moveStripe)):
             if outcome == .done { followGroups(after: action, context) }
@@ -178,6 +180,9 @@ package struct Supervisor: Sendable {
 
     // MARK: Requests from the rest of the leader
 
+    /// The first sets that have data on another medium than their own.
+    package func foreignSets(limit: Int) -> [SetID] { Array(census.foreign.prefix(limit)) }
+
     package mutating func requestRound() { rounds.request() }
 
     /// Sends the changes of the key list now, without waiting for the servers' next reports.
@@ -200,21 +205,21 @@ package struct Supervisor: Sendable {
         }
     }
 
-    /// Chooses the set of a new chunk, or returns nil if no set is open. `fixed` is the replication
-    /// goal of the chunk's volume, or 0 for the cell's goal. If the primary of the chosen set is on
-    /// a server in `avoiding`, another member is asked to take over. A set with the same primary as
-    /// `neighbour` is preferred while all links work.
+    /// Chooses the set of a new chunk, or returns nil if no set is open. If the primary of the
+    /// chosen set is on a server in `avoiding`, another member is asked to take over. A set with
+    /// the same primary as `neighbour` is preferred while all links work.
     package mutating func chooseSet(
-        fixed: UInt8, avoiding: Set<ServerID>, near neighbour: SetID? = nil,
+        of setClass: SetClass, avoiding: Set<ServerID>, near neighbour: SetID? = nil,
         _ context: inout MasterContext
     ) -> SetID? {
-        let goal = context.goal.overridden(by: fixed)
+        let goal = context.goal.overridden(by: setClass.goal)
         guard
             let choice = cluster.views.chooseSet(
-                fixed: fixed, for: goal, avoiding: avoiding, random: &context.random)
+                of: setClass, for: goal, avoiding: avoiding, random: &context.random)
         else { return nil }
         if !avoiding.isEmpty { movePrimary(of: choice.set, awayFrom: avoiding, &context) }
-        guard let neighbour, avoiding.isEmpty, let view = cluster.views[fixed], view.links.isIntact,
+        guard let neighbour, avoiding.isEmpty, let view = cluster.views[setClass],
+            view.links.isIntact,
             let primary = cluster.servers.locate(neighbour, context)?.configuration.primary
         else { return choice.set }
         return PlacementPolicy.alternative(to: choice, ledBy: primary, for: goal, in: view)
@@ -226,7 +231,7 @@ package struct Supervisor: Sendable {
         -> [SetView]
     {
         let chosen = (0..<Limits.reservedSets).compactMap { _ in
-            chooseSet(fixed: 0, avoiding: avoiding, &context)
+            chooseSet(of: .cell, avoiding: avoiding, &context)
         }
         return Set(chosen).sorted().compactMap { cluster.servers.locate($0, context) }
     }
@@ -251,7 +256,7 @@ package struct Supervisor: Sendable {
             cluster.servers.updateShares()
             cluster.views.prepare(cluster.servers, links: cluster.links.map, context)
         case .viewSets:
-            cluster.views.complete(cluster.sets, goals: cluster.conditions.volumeGoals, context)
+            cluster.views.complete(cluster.sets, classes: cluster.conditions.setClasses, context)
             context.work.sets += UInt64(cluster.sets.open.count)
             _ = cluster.sets.takeOpenChange()
         case .plan: plan(&context)
@@ -404,7 +409,8 @@ package struct Supervisor: Sendable {
             }
         }
         context.inference.observe(state, context.metadata)
-        state = repairer.assignTask(to: state, &cluster.sets, &context)
+        let foreign = cluster.replaceableMember(of: state, context)
+        state = repairer.assignTask(to: state, foreign: foreign, &cluster.sets, &context)
         if state.hasTaskWork(context) { return RepairRank(state) }
         finishReview(of: state, context)
         return nil
@@ -426,6 +432,7 @@ package struct Supervisor: Sendable {
             || state.hasTaskWork(context) || repairer.queue.openMove(of: state.id) != nil
             || state.replica(on: set.primary)?.hasDetail == true
             || !cluster.views.cell.connects(set.primary, to: set.members)
+            || !state.foreignMembers(context).isEmpty
     }
 
     /// Compares the tables with a full recomputation. This visits every set, so it is for tests.
@@ -448,6 +455,14 @@ package struct Supervisor: Sendable {
 }
 
 extension Operation {
+    fileprivate var disksWithNewMedium: [DiskID] {
+        switch self {
+        case .setMedium(let disk, _, _): [disk]
+        case .together(let operations, _): operations.flatMap(\.disksWithNewMedium)
+        default: []
+        }
+    }
+
     /// Whether the operation may change sets that its outcome does not name.
     fileprivate var changesAnySet: Bool {
         switch self {

@@ -57,7 +57,11 @@ func parameters() throws {
     #expect(
         try record(["goal": "2", "files": "50k", "keepDeleted": "2h"])
             == "goal=2 files=50000 keepDeleted=7200 source=none")
+    #expect(
+        try record(["code": "4+2", "coldAfter": "1m", "media": "ssd", "coldMedia": "any"])
+            .hasSuffix(" code=4+2 coldAfter=60 media=ssd coldMedia=any"))
     let bad = [
+        ("code", "4"), ("coldAfter", "1s"), ("media", "nvme"), ("coldMedia", "none"),
         ("goal", "0"), ("goal", "8"), ("goal", ""), ("files", "2"), ("files", "-1"),
         ("keepDeleted", "soon"), ("size", "1"),
     ]

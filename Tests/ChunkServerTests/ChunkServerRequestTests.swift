@@ -51,6 +51,26 @@ import Wire
         #expect(status6 == .invalid)
     }
 
+    @Test("A restarted disk serves a shard without a leader, an epoch or a lease (E7)")
+    func shardWithoutEpoch() {
+        var cell = TestCell()
+        let (primary, context) = (cell.primary, cell.context())
+        var extent = cell.extent(data)
+        extent.chunk = ChunkID(shardOf: StripeID(rawValue: 1 << 32), in: TestCell.set)
+        let write = cell.write(primary, 1, [extent])
+        #expect(status(&cell, write) == .done)
+        cell.isLeaderUnreachable = true
+        for server in 0..<3 { cell.kill(server) }
+        cell.start(primary)
+        cell.run(.seconds(1))
+        let request = cell.ask(
+            primary,
+            ReadRequest(context: context, chunk: extent.chunk, block: 0, count: 1, backupFrom: nil))
+        cell.run(.seconds(1))
+        let reply = cell.replies[request]?.last.flatMap { try? ReadReply($0) }
+        #expect(reply?.status == .done && reply?.pieces.first?.extent.payload == data[...])
+    }
+
     @Test("No replica acknowledges a write to a chunk that another set has on its disk")
     func chunkInTwoSets() {
         var cell = TestCell()

@@ -81,7 +81,7 @@ struct LargeCell {
                 name: "", rack: "", address: Self.location(index).address,
                 masters: [1, 2, 3].map { MasterID(rawValue: $0) }, segmentSize: 16 << 20))
         var inventory = servers[index].disk.inventory
-        if servers[index].timing != nil { inventory.kind = .rotational }
+        if servers[index].timing != nil { inventory.kind = .hdd }
         servers[index].inbox = [(now, .start(inventory))]
     }
 

@@ -24,11 +24,22 @@ extension Cell {
             var bytes = noise(5 << 20, seed: 1)
             try cell.martlet("volume", "create", "/v", "--yes")
             try writeFile(cell.mount + "/v/file", bytes, sync: true)
+            try cell.martlet(
+                "chunkserver", "media", "chunkserver-1", "chunkserver-2", "chunkserver-3", "ssd")
             try checkRefusals(cell)
-            try cell.martlet("volume", "set", "/v", "--code", "4+2", "--yes")
+            for server in 1...3 {
+                try cell.martlet(
+                    "chunkserver", "media", "chunkserver-\(server)/2", "chunkserver-\(server)/3",
+                    "hdd")
+            }
+            try cell.martlet(
+                "volume", "set", "/v", "--code", "4+2", "--media", "ssd", "--cold-media", "hdd",
+                "--yes")
             try cell.martlet("volume", "wait", "/v", "--deadline", "90")
             #expect(try cell.figure("coded_bytes", "volume", "list") == bytes.count)
-            #expect(try cell.martlet("info", "/v/file").output.contains("can lose 2 more shards"))
+            let info = try cell.martlet("info", "/v/file").output
+            #expect(info.contains("can lose 2 more shards"))
+            #expect(info.contains("chunkserver-1/2") && !info.contains("chunkserver-1/1"))
             try cell.martlet("verify", "/v")
             try cell.martlet("chunkserver", "can-stop", "chunkserver-1")
             let both = try cell.attempt([
@@ -66,6 +77,9 @@ extension Cell {
             (["--code", "8+3", "--yes"], 9, "2+1, 4+2, 6+3, 5+4"),
             (["--code", "1+1"], 2, "2 to 12 data shards"),
             (["--cold-after", "5s"], 2, "at least 10s"),
+            (["--media", "tape"], 2, "expected ssd, hdd, any, or inherit"),
+            (["--media", "hdd"], 9, "needs 3 hdd disks on 3 chunk servers"),
+            (["--code", "2+1", "--cold-media", "hdd", "--yes"], 9, "needs 3 hdd disks"),
         ]
         for (words, status, text) in cases {
             let outcome = try cell.attempt(["volume", "set", "/v"] + words)

@@ -15,7 +15,7 @@ extension Cell {
 
     fileprivate func expectData() throws { try shell("m cat /data | cmp - data") }
 
-    fileprivate func awaitFinding(_ words: String...) throws {
+    func awaitFinding(_ words: String...) throws {
         try eventually("health reports \(words)", limit: 60) {
             let text = try attempt(["health"]).output
             return words.allSatisfy { text.contains($0) }
@@ -36,7 +36,7 @@ extension Cell {
     /// Starts the stopped members, without waiting for sets that cannot serve.
     fileprivate func startMembers() throws { _ = try attempt(["up", path, "--deadline", "0.1"]) }
 
-    fileprivate func serve(_ directory: String, _ options: String...) throws -> Running {
+    func serve(_ directory: String, _ options: String...) throws -> Running {
         try start(
             [
                 "chunkserver", "serve", "--dir", "\(folder)/\(directory)", "--listen",

@@ -111,7 +111,21 @@ import Testing
             try cell.kill(try cell.leader())
             try cell.up()
             try scenario.workload.progress(limit: 30)
+            if try run([older, "--version"]).output.contains("protocol 7") {
+                try encode(scenario, writtenBy: older)
+            }
         }
+    }
+
+    /// A code is refused until the mounts have been upgraded too.
+    private func encode(_ scenario: Scenario, writtenBy older: String) throws {
+        let (cell, setCode) = (scenario.cell, "m volume set / --code 2+1 --cold-after 10s --yes")
+        try cell.shell("head -c 5000001 /dev/urandom > old; \(older) put old /old")
+        try cell.expect(setCode, 9, "older")
+        try cell.shell("m mount --restart mnt; m mount --restart mnt2")
+        try eventually("the code is set") { (try? cell.shell(setCode)) != nil }
+        try cell.shell("m volume wait /; m info /old | grep shards; cmp old mnt2/old")
+        try scenario.workload.progress(limit: 30)
     }
 
     @Test(

@@ -45,7 +45,7 @@ package struct ModelledStore {
             }
             return DiskFileSize(file: file, size: files[file]?.size ?? 0)
         }
-        take(store.start(DiskInventory(files: found, capacity: capacity, kind: .rotational)))
+        take(store.start(DiskInventory(files: found, capacity: capacity, kind: .hdd)))
         while !store.isReady { precondition(step(), "the start does not end") }
     }
 

@@ -59,6 +59,7 @@ private let samples: [Command.Action] = {
         .changeEpoch(configuration, incarnations: [disk.incarnation, disk.incarnation]),
         .setFull(configuration.set), .confirmDrops([1, 2, 3]), .confirmCuts([cut]),
         .confirmEnds([cut]), .checkpoint, .skipRestore(2), .correctDate(.latest),
+        .createSet(members: [disk.id], primary: disk.id, goal: 1, medium: .hdd),
         .listAbsentDisks([DiskID(rawValue: 3)]),
         .freeLease(SessionID(rawValue: 3), VolumeID(rawValue: 4)),
         .freeLocks(SessionID(rawValue: 3)),
@@ -84,6 +85,7 @@ private let operations: [Operation] = [
         SetID(rawValue: 6), Epoch(rawValue: 7), members: [DiskID(rawValue: 8)],
         primary: DiskID(rawValue: 8)),
     .abandonSet(SetID(rawValue: 6), Epoch(rawValue: 7), chunks: 2, on: DiskID(rawValue: 8)),
+    .setMedium(DiskID(rawValue: 5), .hdd, isDetected: true),
     .auditSet(SetID(rawValue: 6)), .setRebalance(id: 7, .paused),
     .startBalancing(Rebalance(id: 7, bytesPerSecond: 8, moves: []), threshold: 9),
     .startRebalance(

@@ -16,7 +16,7 @@ struct JobLeader {
     }
 
     func inspector(_ tree: FileTree) -> ChainInspector {
-        ChainInspector(tree, cellGoal: cellGoal) { _ in 0 }
+        ChainInspector(tree, cellGoal: cellGoal) { _ in .cell }
     }
 
     mutating func turn(_ tree: FileTree) {
@@ -38,7 +38,11 @@ struct JobLeader {
     }
 
     mutating func take(_ tree: FileTree) -> (jobs: [LayerJob], hasMore: Bool) {
-        jobs.take(inspector(tree), now: now) { [unavailable] in !unavailable.contains($0) }
+        jobs.take(inspector(tree), now: now) { [unavailable] in
+            !unavailable.contains($0)
+        } hasRoom: { _ in
+            true
+        }
     }
 
     /// Takes all jobs that are due.

@@ -49,8 +49,15 @@ private struct CodedVolume {
 
     mutating func createGroup(_ disks: [UInt64?], replacing old: SetID? = nil) -> SetID? {
         let outcome = volume.cell.run(
-            .createGroup(code, disks.map { $0.map(DiskID.init) }, replacing: old))
+            .createGroup(GroupClass(code), disks.map { $0.map(DiskID.init) }, replacing: old))
         return outcome == .done ? SetID(rawValue: cell.metadata.cluster.lastSet) : nil
+    }
+
+    mutating func add(_ disk: UInt64, to set: SetID) throws -> Outcome {
+        var next = try #require(cell.metadata.cluster.set(set)).configuration
+        (next.epoch, next.members) = (next.epoch.next, next.members + [DiskID(rawValue: disk)])
+        return cell.run(
+            .changeEpoch(next, incarnations: next.members.map { _ in Incarnation(rawValue: 1) }))
     }
 
     mutating func begin(in group: SetID) throws -> StoredStripe {
@@ -113,6 +120,8 @@ private struct CodedVolume {
         }
         let group = coded.createGroup([1, 4, 5])
         #expect(coded.createGroup([nil, nil, 7], replacing: group) == nil)
+        let column = try #require(group.flatMap { coded.volume.tree.stripes[$0] }).columns[2]
+        #expect(try coded.add(7, to: column) == .conflict && coded.add(6, to: column) != .conflict)
         #expect(coded.createGroup([nil, 7, nil], replacing: group) != nil)
         let (wide, id) = (try #require(ErasureCode("4+1")), coded.volume.id)
         #expect(
@@ -193,7 +202,8 @@ private struct CodedVolume {
         #expect(coded.change(.freezeCold(file)) == .done)
         let layer = try #require(coded.base).chunk
         func wanted(goal: Redundancy) -> ErasureCode? {
-            ChainInspector(coded.volume.tree, cellGoal: goal) { _ in 0 }.wantedCode(of: layer)
+            ChainInspector(coded.volume.tree, cellGoal: goal) { _ in .cell }.wantedClass(of: layer)?
+                .code
         }
         #expect(wanted(goal: 3) == coded.code)
         #expect(coded.volume.snapshot("s") == .done)
@@ -202,5 +212,79 @@ private struct CodedVolume {
             .clone([CloneItem(file.inSnapshot(snapshot), .create, .root, name: [UInt8](name: "c"))])
         )
         #expect(wanted(goal: 3) == nil && wanted(goal: 2) == coded.code)
+    }
+
+    @Test("A stripe of its volume's code needs no job, but another medium encodes it again (E4)")
+    func restingStripe() throws {
+        var coded = CodedVolume()
+        let layer = try coded.encode().layer
+        #expect(JobLeader.allJobs(in: coded.volume.tree).isEmpty)
+        let (id, options) = (coded.volume.id, CodingOptions(code: coded.code, coldMedia: .hdd))
+        #expect(coded.change(.setCoding(id, options)) == .done)
+        #expect(JobLeader.allJobs(in: coded.volume.tree) == [.encode(layer)])
+    }
+
+    @Test("An encoding that has failed is offered again within seconds")
+    func failedEncoding() {
+        var (coded, leader) = (CodedVolume(), JobLeader())
+        let file = coded.file
+        coded.passColdBarriers(2)
+        #expect(coded.change(.freezeCold(file)) == .done)
+        let tree = coded.volume.tree
+        let jobs = leader.drain(tree)
+        #expect(jobs.count == 1 && leader.drain(tree, after: .seconds(2)).isEmpty)
+        leader.jobs.decline(jobs, leader.inspector(tree), now: leader.now)
+        #expect(leader.drain(tree).isEmpty && leader.drain(tree, after: .seconds(2)) == jobs)
+    }
+
+    @Test("The old replicas and the old shards stay until their release is archived (E11, A4)")
+    func pins() throws {
+        var coded = CodedVolume()
+        coded.cell.expect(.done, .archive(.start))
+        func orders() -> UInt64 {
+            coded.cell.expect(.done, .tick)
+            return coded.volume.tree.chunks.lastOrder
+        }
+        let before = orders()
+        var stored = try coded.encode()
+        #expect(orders() == before)
+        let replacement = coded.createGroup([nil, nil, 6], replacing: stored.group)
+        stored.group = try #require(replacement)
+        #expect(coded.change(.moveStripe(stored)) == .done)
+        #expect(orders() == before && coded.volume.tree.chunks.hasUnorderedDeletions)
+    }
+
+    @Test("A restore deletes no shard of an open encoding, and ends no group (E16)")
+    func restore() throws {
+        var coded = CodedVolume()
+        let created = coded.createGroup([1, 4, 5])
+        let group = try #require(created)
+        _ = try coded.begin(in: group)
+        var restored = coded.cell.metadata
+        #expect(restored.startOver() == nil && restored.tree.stripes.encodings.isEmpty)
+        let columns = try #require(restored.tree.stripes[group]).columns
+        #expect(columns.allSatisfy { restored.cluster.set($0)?.chunks == 0 })
+        #expect(restored.tree.stripes[group].map(restored.mayEnd) == false)
+    }
+
+    @Test("A chunk goes only to a set of its volume's medium, and a checkpoint keeps the media")
+    func media() throws {
+        var coded = CodedVolume()
+        let (id, file, disk) = (coded.volume.id, coded.file, DiskID(rawValue: 4))
+        #expect(coded.change(.setCoding(id, CodingOptions(media: .ssd))) == .done)
+        guard
+            case .set(let fast) = coded.cell.run(
+                .createSet(members: [disk], primary: disk, medium: .ssd))
+        else { throw FileError.io }
+        _ = coded.change(.thaw(file))
+        #expect(coded.cell.change(.allocate(file, first: 1, sets: [coded.cell.sets[0]])) == .retry)
+        #expect(coded.cell.change(.allocate(file, first: 1, sets: [fast.set])).isSuccess)
+        #expect(coded.change(.remove(id)) == .refused(Refusal(.hasOwnCode, 0)))
+        coded.cell.expect(.done, .operate(.setMedium(disk, .hdd, isDetected: false)))
+        coded.cell.expect(.done, .operate(.setMedium(disk, .ssd, isDetected: true)))
+        let loaded = try decode(encode(coded.cell.metadata))
+        #expect(loaded.digest() == coded.cell.metadata.digest())
+        #expect(loaded.cluster.disk(disk)?.medium == .hdd)
+        #expect(loaded.cluster.setClass(of: fast.set).medium == .ssd)
     }
 }

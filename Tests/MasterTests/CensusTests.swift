@@ -45,7 +45,8 @@ extension MasterGroup {
             servers: status.servers.map {
                 .init($0.id, at: $0.address, rack: $0.rack, isUp: $0.isUp, isDraining: false)
             },
-            disks: status.servers.flatMap { server in server.disks.map { .init($0, of: server.id) }
+            disks: status.servers.flatMap { server in
+                server.disks.map { .init($0, of: server.id, .ssd) }
             },
             sets: [])
         let check = CellCheck(goal: Redundancy(stored: status.goal), in: view)

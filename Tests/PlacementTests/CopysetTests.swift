@@ -221,3 +221,33 @@ struct CopysetCell: SetCatalog {
         #expect(pacer.allows(second, in: 1, now: .zero + .seconds(5)))
     }
 }
+
+@Test("Groups of 4+2 keep hosts apart, and are lost as often as SIZING.md calculates")
+func fatalTriples() throws {
+    for (hosts, perHost, share) in [(6, 4, 0.63), (20, 12, 0.0065)] {
+        let ids = (0..<UInt64(hosts * perHost)).map { (ServerID(rawValue: $0), Int($0) / perHost) }
+        let view = ClusterView(
+            servers: ids.map { ClusterView.Server(id: $0, host: "\($1)", rack: "", isUp: true) },
+            disks: ids.map {
+                ClusterView.Disk(
+                    id: DiskID(rawValue: $0.0.rawValue), server: $0.0, capacity: 1 << 40, used: 0)
+            }, sets: [])
+        let map = HostMap(
+            ids.map { ($0, PeerAddress(network: "\($1):1", socket: "", machine: "")) },
+            countsServers: false)
+        let search = ColumnSearch(
+            GroupClass(try #require(ErasureCode("4+2"))), in: view, hosts: map)
+        var (random, triples) = (SeededRandom(seed: 1), Set<[DiskID]>())
+        for number in 0..<ids.count * 16 / 6 {
+            let first = view.disks[number % ids.count].id
+            let found = search.group(including: first, random: &random) { _ in true }
+            let disks = try #require(found).sorted()
+            #expect(search.crowding(of: disks) == 1)
+            for mask in 0..<64 where mask.nonzeroBitCount == 3 {
+                triples.insert(disks.indices.filter { mask >> $0 & 1 == 1 }.map { disks[$0] })
+            }
+        }
+        let all = hosts * (hosts - 1) * (hosts - 2) / 6 * perHost * perHost * perHost
+        #expect(abs(Double(triples.count) / Double(all) / share - 1) < 0.1)
+    }
+}

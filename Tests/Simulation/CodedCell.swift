@@ -4,6 +4,7 @@
 //  content     every file, clone and snapshot reads as it was written, also by SEEK_DATA
 //  stripe      every stripe obeys the host limit, and decodes without any m of its shards (E8)
 //  recovery    the files of the newest archive have their data (A4)
+//  media       data reaches its medium, and a lack of that medium costs no redundancy (E17, E18)
 //  rest        at rest, every cold base layer has its code, and the disks have no other shard
 
 import Base
@@ -126,14 +127,17 @@ class CodedCell: StoryScenario, @unchecked Sendable {
 
     /// A file just above the size that is coded. It may have a hole.
     func create(_ number: Int) throws {
+        let extra = [1, Limits.block, 1 + writer.random.below(200_000)][writer.random.below(3)]
+        let hasHole = writer.random.chance(1, of: 3)
+        try create(number, length: Limits.replicatedChunk + extra, hasHole: hasHole)
+    }
+
+    func create(_ number: Int, length: Int, hasHole: Bool = false) throws {
         let file = try writer.open(number, in: root)
         defer { writer.files.release(file) }
         files[number] = File(
             inode: try writer.files.lookup(root, Program.name(number)).inode, content: [])
-        let length =
-            Limits.replicatedChunk
-            + [1, Limits.block, 1 + writer.random.below(200_000)][writer.random.below(3)]
-        let hole = writer.random.chance(1, of: 3) ? 100_000..<400_000 : 100_000..<100_000
+        let hole = hasHole ? 100_000..<400_000 : 10_000..<10_000
         try write(0..<hole.lowerBound, of: number, through: file)
         try write(hole.upperBound..<length, of: number, through: file)
         try writer.files.close(file, by: 0)
@@ -201,11 +205,12 @@ class CodedCell: StoryScenario, @unchecked Sendable {
     /// The servers of the shards of a file, by position.
     func holders(of file: File?) -> [SimNode] {
         (file.flatMap(base)?.stripe?.columns ?? []).compactMap {
-            metadata?.cluster.set($0).map {
-                chunkServers[Int($0.configuration.primary.rawValue) - 1]
-            }
+            metadata?.cluster.set($0).map { node(of: $0.configuration.primary) }
         }
     }
+
+    func node(of disk: DiskID) -> SimNode { chunkServers[Int(disk.rawValue) - 1] }
+    func disk(of node: SimNode) -> DiskID { DiskID(rawValue: UInt64(node.place - masters + 1)) }
 
     var isEncoding: Bool { metadata?.tree.stripes.encodings.isEmpty == false }
 
@@ -263,14 +268,13 @@ class CodedCell: StoryScenario, @unchecked Sendable {
                 {
                     return false
                 }
-                let isLarge = base.map { $0.bounds.length > Limits.replicatedChunk } ?? false
+                let isLarge =
+                    min(Int(base?.bounds.length ?? 0), file.content.count) > Limits.replicatedChunk
                 return base?.stripe?.code != code && (isLarge || code == nil && base?.stripe != nil)
             }
             let moving = state.tree.stripes.groups.filter { group in
                 group.stripes > 0 && group.replacement != nil
-                    || state.disks(of: group.columns).contains {
-                        chunkServers[Int($0.rawValue) - 1].isDestroyed
-                    }
+                    || state.disks(of: group.columns).contains { node(of: $0).isDestroyed }
             }
             return live.map { "\($0.inode) is in \(String(describing: base(of: $0)))" }
                 + moving.map { "group \($0.key) is degraded" } + (isEncoding ? ["an encoding"] : [])
@@ -286,8 +290,7 @@ class CodedCell: StoryScenario, @unchecked Sendable {
             return (1...state.cluster.lastSet).map(SetID.init).compactMap { set in
                 let record = state.cluster.set(set)
                 guard record?.isColumn ?? true else { return nil }
-                let isMember =
-                    record?.configuration.primary.rawValue == UInt64(node.place - masters + 1)
+                let isMember = record?.configuration.primary == disk(of: node)
                 let wanted =
                     isMember ? stripes.groups(listing: set).reduce(0) { $0 + $1.stripes } : 0
                 let found = store.usage(set).chunks

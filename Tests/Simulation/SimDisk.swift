@@ -40,7 +40,7 @@ package struct SimDisk {
     /// Bytes that may be used.
     package var capacity: UInt64
     /// What the inventory reports. It does not change the timing.
-    package var kind = DiskKind.solidState
+    package var kind = Medium.ssd
     /// The next change fails like a broken device.
     package var failsNextChange = false
     /// Others have filled the file system: no file is made, and none grows.

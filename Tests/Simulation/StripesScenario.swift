@@ -15,7 +15,7 @@ import Wire
 final class StripesScenario: CodedCell, Scenario, @unchecked Sendable {
     private enum Story: String, CaseIterable {
         case churn, lostDisks, tooManyLost, rot, recovery, drain, removal, attempts, newCode
-        case fullCell
+        case fullCell, media, archiveLag
     }
     /// Each shape has room to rebuild m shards, unless they were on one host.
     private static let shapes = [
@@ -29,7 +29,8 @@ final class StripesScenario: CodedCell, Scenario, @unchecked Sendable {
 
     init(seed: UInt64, random: inout SeededRandom) {
         story = Story.allCases[Int(seed % UInt64(Story.allCases.count))]
-        let shape = Self.shapes[story == .fullCell ? 0 : random.below(Self.shapes.count)]
+        var shape = Self.shapes[story == .fullCell ? 0 : random.below(Self.shapes.count)]
+        if story == .media { shape = Self.mediaShape }
         super.init(
             title: story.rawValue, shape, capacity: story == .fullCell ? 12 << 20 : nil,
             random: &random)
@@ -37,6 +38,7 @@ final class StripesScenario: CodedCell, Scenario, @unchecked Sendable {
 
     func run() {
         defer { end() }
+        if story == .media { assignMedia() }
         prepare()
         if story != .fullCell { startWorker(3) }
         switch story {
@@ -50,6 +52,8 @@ final class StripesScenario: CodedCell, Scenario, @unchecked Sendable {
         case .attempts: mixAttempts()
         case .newCode: changeCode()
         case .fullCell: fillCell()
+        case .media: loseMedium()
+        case .archiveLag: rebuildWithoutArchive()
         }
         awaitRest()
         checkContent(by: story == .recovery ? admin : observer)
@@ -187,7 +191,7 @@ final class StripesScenario: CodedCell, Scenario, @unchecked Sendable {
         let all = holders(of: file)
         for node in victims() { destroy(node) }
         wait(.seconds(5))
-        let home = DiskID(rawValue: UInt64(all[1].place - masters + 1))
+        let home = disk(of: all[1])
         for column in [stripe.columns[0]] + stripe.columns.suffix(shape.code.parity) {
             guard let record = metadata?.cluster.set(column) else { continue }
             operate(
@@ -297,6 +301,22 @@ final class StripesScenario: CodedCell, Scenario, @unchecked Sendable {
         checkRecovery()
     }
 
+    /// A rebuild does not wait for the archive (E13).
+    private func rebuildWithoutArchive() {
+        encodeAll()
+        world.losesFrame = { [masters] in $0.place < masters && $1.kind == .archiveWrite }
+        defer { world.losesFrame = nil }
+        perform(admin) { try $0.makeEmptyFile(1, in: .root) }
+        world.expect("rest", within: .seconds(60), every: .seconds(1)) {
+            metadata.map { $0.archive.pausesMerges(at: $0.time) } == true ? [] : ["no lag"]
+        }
+        guard let node = holders(of: files[0]).first else { return }
+        destroy(node)
+        world.expect("rest", within: .seconds(60), every: .seconds(1)) {
+            holders(of: files[0]).filter(\.isDestroyed).map { "a shard is still on \($0.name)" }
+        }
+    }
+
     private func drain() {
         encodeAll()
         guard let node = holders(of: files[0]).first, case .server(let id) = node.peer else {
@@ -305,7 +325,7 @@ final class StripesScenario: CodedCell, Scenario, @unchecked Sendable {
         operate(.drain(id, isDraining: true))
         withChaos(FaultKind.usual.filter { $0 != .rot }) {}
         checkContent()
-        let disk = DiskID(rawValue: UInt64(node.place - masters + 1))
+        let disk = disk(of: node)
         world.expect("rest", within: .seconds(120)) {
             (metadata?.cluster.setIDs(on: disk) ?? []).map { "set \($0) is on the drained disk" }
         }

@@ -83,6 +83,9 @@ package final class World {
         self.random = random.fork()
     }
 
+    /// Selects frames of servers that never arrive.
+    var losesFrame: ((SimNode, Frame) -> Bool)?
+
     /// How the trace shows a frame.
     package var describeFrame: ((Frame) -> String)?
 

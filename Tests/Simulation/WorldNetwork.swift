@@ -8,6 +8,7 @@ extension World {
     func place(of peer: Peer) -> Int? { nodes.firstIndex { $0.peer == peer } }
 
     func send(_ frame: Frame, from node: SimNode, to peer: Peer) {
+        guard losesFrame?(node, frame) != true else { return }
         let checked = throughCoding(frame)
         if case .client(let id) = peer {
             guard let connection = network.opened(id), connection.run == node.run else { return }

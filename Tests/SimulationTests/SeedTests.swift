@@ -269,14 +269,18 @@ private func expectNoFailure(
             "overlays", from: 0, count: 24, probes: ["full", "local-fill", "sent-fill"])
     }
 
-    @Test("Encodings and rebuilds change no content, and leave every stripe decodable (E1 to E16)")
+    @Test("Encodings and rebuilds change no content, and leave every stripe decodable (E1 to E18)")
     func stripes() async throws {
         try await expectNoFailure(
-            "stripes", from: 0, count: 200, batch: 10,
+            "stripes", from: 0, count: 204, batch: 12,
             probes: [
                 "churn", "lostDisks", "tooManyLost", "rot", "recovery", "drain", "removal",
-                "attempts", "newCode", "fullCell", "given-up",
-            ], rare: ["clone", "during-encoding", "checked-after-deletion", "guest"])
+                "attempts", "newCode", "fullCell", "media", "archiveLag", "given-up",
+            ],
+            rare: [
+                "clone", "during-encoding", "checked-after-deletion", "guest", "lost-replicas",
+                "lost-shards",
+            ])
     }
 
     @Test("A tenant's lost clients, lost replicas and full quota delay no other tenant")

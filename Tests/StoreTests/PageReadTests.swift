@@ -13,9 +13,9 @@ import Testing
     private var run = StoreRun(TestDisk())
     private var number = RecordNumber.none
 
-    init() throws { try start(.solidState) }
+    init() throws { try start(.ssd) }
 
-    private mutating func start(_ kind: DiskKind) throws {
+    private mutating func start(_ kind: Medium) throws {
         var disk = TestDisk()
         (disk.isSafe, disk.capacity, disk.kind) = (true, 8 << 20, kind)
         let log = LogRun.configuration(segmentSize: 256 << 10)
@@ -214,7 +214,7 @@ import Testing
 
     @Test("A hard disk reads the whole record at once")
     mutating func hardDisk() throws {
-        try start(.rotational)
+        try start(.hdd)
         let base = extent()
         try log(.write(base))
         let (found, cost) = read(9)

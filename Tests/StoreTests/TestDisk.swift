@@ -12,7 +12,7 @@ struct TestDisk {
     private var unsynced: [DiskFile: [(offset: Int, bytes: [UInt8])]] = [:]
     private var durable: [DiskFile: [UInt8]] = [:]
     var capacity: UInt64 = 64 << 20
-    var kind = DiskKind.solidState
+    var kind = Medium.ssd
     /// Every write is durable at once: quick, and not to be crashed.
     var isSafe = false
     /// The file system has no space for checkpoints; how often it said so.

@@ -10,7 +10,9 @@ extension Samples {
 
     private mutating func options() -> CodingOptions {
         let codes: [ErasureCode??] = [.none, .some(nil), code()]
-        return CodingOptions(code: codes[random.below(3)], coldAfterSeconds: flag() ? 10 : nil)
+        return CodingOptions(
+            code: codes[random.below(3)], coldAfterSeconds: flag() ? 10 : nil,
+            media: flag() ? .ssd : nil, coldMedia: flag() ? .some(nil) : .hdd)
     }
 
     private mutating func codedLayer() -> ChunkLayer {
@@ -43,17 +45,19 @@ extension Samples {
         let group = GroupStatus(
             id: name(), code: code(),
             columns: list {
-                GroupStatus.Column(set: $0.name(), disk: $0.name(), isSound: $0.flag())
+                GroupStatus.Column(
+                    set: $0.name(), disk: $0.name(), isSound: $0.flag(), isGivenUp: $0.flag())
             },
             stripes: number(), replacement: flag() ? name() : nil)
         var facts = CodingFacts()
         (facts.isEnabled, facts.codedBytes, facts.degraded) = (flag(), number(), [group])
+        (facts.hardDisks, facts.separatesMedia, facts.foreign) = ([name()], flag(), [name()])
         facts.blocked = [CodingFacts.BlockedVolume(path: bytes(), code: code(), obstacle: .full)]
         let volume = VolumeCodingStatus(
-            volume: name(), options: options(), code: code(), coldAfterSeconds: number(),
+            volume: name(), options: options(), effective: options(),
             codedBytes: number(), obstacle: flag() ? .tooFewDisks : nil)
         let report = CodingReport(
-            isEnabled: flag(), hosts: list { $0.number() }, countsServers: flag(), cellGoal: 3,
+            isEnabled: flag(), hosts: [[.ssd, .hdd], [.hdd]], countsServers: flag(), cellGoal: 3,
             deletions: DeletionProgress(
                 applied: name(), unpinned: name(), hasUnordered: flag(), lastOrder: number(),
                 oldestOrder: nil), volumes: [volume])

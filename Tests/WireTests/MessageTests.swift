@@ -158,17 +158,20 @@ extension Samples {
         #expect(attributes.count == 64)
     }
 
-    @Test("A report and its heading carry a log mark, and a damaged mark is refused")
+    @Test("A report and its heading carry a medium and a log mark, and a damaged mark is refused")
     func markedReport() throws {
         var samples = Samples(seed: 78)
         var report = samples.listed(ServerReport.self)
+        #expect(report.frame().payloadLength == 0, "older masters refuse a payload")
+        report.medium = .hdd
+        #expect(try ServerReport(headingOf: report.frame()).medium == .hdd)
         report.mark = LogMark(
             archive: ArchiveID(restores: 1, started: .zero),
             slot: .none, time: .latest)
         var frame = report.frame()
         #expect(try ServerReport(frame) == report)
         #expect(try ServerReport(headingOf: frame).mark == report.mark)
-        frame.payload[0] ^= 1
+        frame.payload[1] ^= 1
         #expect(throws: DecodeError.self) { try ServerReport(frame) }
     }
 

@@ -55,7 +55,7 @@ struct VectorCoding {
                 value = set
             }
             let children = Mirror(reflecting: value).children.filter {
-                !(value is SetConfiguration && $0.label == "isLost")
+                !(value is SetConfiguration && $0.label == "isLost") && $0.label != "isMediumFixed"
                     && !($0.value is ColdBarriers || $0.value as? StripeID == StripeID.none)
             }
             guard children.isEmpty else { return children.flatMap { leaves($0.value) } }

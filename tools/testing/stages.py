@@ -17,6 +17,7 @@ ROLLING_RELEASES = ("057c5a5", "a1e4cb6", "717aa68")
 SLOW_SCENARIOS = {
     *("many-power-cuts", "corrupt-two-logs", "clock-skew", "shifted-cell", "cut-off-writer"),
     *("grow-and-shrink", "broken-links", "avoid-slow-disk", "old-hosts"),
+    *("coded-load", "coded-full-cell", "coded-recovery", "coded-accidents", "media"),
 }
 # The model checker's largest scopes belong to the stage long.
 LARGE_SCOPES = {
@@ -234,6 +235,7 @@ def table(tree: Tree) -> list[Stage]:
             "every fault scenario with real processes",
             tuple(scenarios(TESTS, FULL)),
             needs=(*cells, machine.loop_devices),
+            installs=(S3_CLIENTS, "install_packages fio"),
         ),
         Stage(
             "upgrade",

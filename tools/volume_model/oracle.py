@@ -33,6 +33,9 @@ class Oracle:
         self.tree: Tree = {path: Node(0o755) for path in VOLUMES}
         self.is_full = False
         self.counts: Counter[str] = Counter()
+        for disk, medium in (1, "ssd"), (2, "hdd"):
+            names = [f"chunkserver-{server}/{disk}" for server in (1, 2, 3)]
+            cell.run("chunkserver", "media", *names, medium)
         for path in VOLUMES:
             cell.run("volume", "create", path, "--goal", "3", "--yes")
 
@@ -64,7 +67,7 @@ class Oracle:
 
     def fingerprint(self) -> object:
         """What a refusal must leave alone, apart from the content."""
-        keys = ["quota_bytes", "quota_files", "goal", "snapshots", "mirror"]
+        keys = ["quota_bytes", "quota_files", "goal", "code", "media", "snapshots", "mirror"]
         rows = self.cell.volumes()
         statuses = {path: os.stat(self.cell.reader + path) for path in self.tree}
         return (

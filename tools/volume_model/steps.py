@@ -2,12 +2,17 @@
 
 import errno
 import os
+import re
 import subprocess
 from dataclasses import replace
+from pathlib import Path
 
 from .cells import eventually, require
 from .oracle import VOLUMES, Oracle
 from .trees import Node, Tree, grafted, scan, size, subtree
+
+# The numbers of the disks of each chunk server that have a medium.
+DISKS = {"ssd": {b"1"}, "hdd": {b"2"}, "any": {b"1", b"2"}}
 
 
 def pick_directory(model: Oracle, volume: str | None = None) -> str:
@@ -111,6 +116,32 @@ def set_goal(model: Oracle) -> None:
     model.volumes[path].goal = goal
 
 
+def set_storage(model: Oracle) -> None:
+    """Changes a code and the media, and checks where a large file is afterwards."""
+    cell, volume = model.cell, model.random.choice(VOLUMES)
+    media, cold = (model.random.choice(list(DISKS)) for _ in range(2))
+    code = model.random.choice(["none", "2+1", "4+2" if cold == "any" else "2+1"])
+    path, data = f"{volume}/{model.name('f')}", model.random.randbytes(1_200_000)
+    after = model.tree | {path: Node(0o644, data=data)}
+    is_added = model.fits(after) and not model.is_full
+    if is_added:
+        model.sync()
+        Path(cell.writer + path).write_bytes(data)
+        model.tree = after
+    options = ["--code", code, "--cold-after", "10s", "--media", media, "--cold-media", cold]
+    cell.run("volume", "set", volume, *options, "--yes")
+
+    def is_placed() -> bool:
+        info = cell.run("info", path)
+        disks = set(re.findall(rb"chunkserver-\d/(\d)", info))
+        wanted = DISKS[media if code == "none" else cold]
+        return (b"shards" in info) == (code != "none") and bool(disks) and disks <= wanted
+
+    if is_added:
+        eventually(f"{path} is stored as {options}", is_placed)
+        model.counts["coded"] += code != "none"
+
+
 def take_snapshot(model: Oracle, volume: str | None = None) -> str:
     path, name = volume or model.random.choice(VOLUMES), model.name("s")
     model.cell.run("snapshot", "create", path, name)
@@ -189,7 +220,7 @@ def toggle_full(model: Oracle) -> None:
     """Fills the disks with a file outside the volumes, or removes that file."""
     cell, model.is_full = model.cell, not model.is_full
     if model.is_full:
-        words = ["dd", "if=/dev/urandom", f"of={cell.writer}/filler", "bs=1M", "count=256"]
+        words = ["dd", "if=/dev/urandom", f"of={cell.writer}/filler", "bs=1M", "count=512"]
         result = subprocess.run([*words, "oflag=sync"], capture_output=True, env={"LC_ALL": "C"})
         require(b"No space" in result.stderr, f"the disks did not fill: {result.stderr!r}")
         cell.attempt("sync", cell.writer)

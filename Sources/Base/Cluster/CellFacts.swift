@@ -185,6 +185,8 @@ package struct CellEvent: Hashable, Listed {
         /// So many groups began to replace their column on the server, or have finished that.
         case shardsRebuilding = 54
         case shardsRebuilt = 55
+        /// An operator gave the server's disk the medium whose raw value is `subject`.
+        case mediumSet = 56
 
         /// The log format that introduced this kind.
         package var format: UInt16 {

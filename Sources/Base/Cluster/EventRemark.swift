@@ -39,6 +39,8 @@ extension Volume {
             ("metadata", supplement.metadataLimit.map(limit)),
             ("code", coding.code.map { $0?.description ?? "none" }),
             ("cold-after", coding.coldAfterSeconds.map { "\($0)s" }),
+            ("media", coding.media.map(Medium.text)),
+            ("cold-media", coding.coldMedia.map(Medium.text)),
         ]
         return texts.map { ($0, $1 ?? "inherit") }
     }

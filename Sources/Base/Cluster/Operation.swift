@@ -64,6 +64,8 @@ package enum Operation: Hashable, Coded {
     case abandonSet(SetID, Epoch, chunks: UInt32, on: DiskID)
     /// Closes a set that lacks synced writes for good. The leader then lists its lost files (C30).
     case auditSet(SetID)
+    /// Sets the medium of a disk. One that its server has detected never replaces an operator's.
+    case setMedium(DiskID, Medium, isDetected: Bool)
 
     package func encode(into writer: inout ByteWriter) {
         switch self {
@@ -86,6 +88,8 @@ package enum Operation: Hashable, Coded {
         case .abandonSet(let set, let epoch, let chunks, let disk):
             writer.put(tag: 24, set, epoch, chunks, disk)
         case .auditSet(let set): writer.put(tag: 25, set)
+        case .setMedium(let disk, let medium, let isDetected):
+            writer.put(tag: 26, disk, medium, isDetected)
         case .configure(let settings): writer.put(tag: 13, settings)
         case .rest(let server, let seconds): writer.put(tag: 14, server, seconds)
         case .mute(let code, let seconds): writer.put(tag: 15, code, seconds)
@@ -139,6 +143,7 @@ package enum Operation: Hashable, Coded {
             self = try .abandonSet(
                 reader.get(), reader.get(), chunks: reader.get(), on: reader.get())
         case 25: self = try .auditSet(reader.get())
+        case 26: self = try .setMedium(reader.get(), reader.get(), isDetected: reader.get())
         case let tag: throw .invalid(field: "operation", value: UInt64(tag))
         }
     }
@@ -154,6 +159,7 @@ extension Operation {
         case .allow(let key) where key.managesVolumes: Feature.volumeKeys.format
         case .allow, .revoke: Feature.clientKeys.format
         case .abandonSet, .auditSet: Feature.lostSets.format
+        case .setMedium: Feature.media.format
         case .discard(let leftovers) where !leftovers.chunks.allSatisfy(\.chunk.isArchive):
             Feature.orphanedChunks.format
         case .discard: Feature.archive.format
@@ -368,8 +374,8 @@ package struct Refusal: Error, Hashable, Listed, CustomStringConvertible {
         case .hasDeletedFiles:
             "the volume keeps deleted files: restore or purge them first (martlet deleted list)"
         case .hasOwnGoal:
-            "the volume has its own goal, or has just lost it: run martlet volume set --goal "
-                + "inherit, and wait until martlet volume list shows no data to move"
+            "the volume has its own goal, or its data is still moving: run martlet volume set "
+                + "--goal inherit if it has a goal, and then martlet volume wait"
         case .bytesAboveQuota:
             "the volume already has \(subject) bytes: choose a larger size, or remove files"
         case .filesAboveQuota:
@@ -407,8 +413,8 @@ package struct Refusal: Error, Hashable, Listed, CustomStringConvertible {
                 + "\(subject >> 4)+\(subject & 15): add a disk first, or change the code "
                 + "(martlet volume set --code)"
         case .hasOwnCode:
-            "the volume has its own code: run martlet volume set --code inherit, and then martlet "
-                + "volume wait"
+            "the volume has its own code or media: run martlet volume set --code inherit --media "
+                + "inherit --cold-media inherit, and then martlet volume wait"
         case .changedChain: "the layers of the chunk have changed"
         case .changeOpen where subject == 0:
             "another membership change is in progress: try again later"

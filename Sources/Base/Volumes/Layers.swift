@@ -148,3 +148,13 @@ package struct LayerBypass: Hashable, Listed {
     package static let fields = Fields(
         Self.init, Field(\.target), Field(\.skipped), Field(\.next), Field(\.number))
 }
+
+extension LayerJob {
+    /// Whether a worker reports a failure of the job, so that the leader repeats it soon.
+    package var concernsStripe: Bool {
+        switch self {
+        case .freeze, .encode, .rebuild: true
+        case .merge, .flatten: false
+        }
+    }
+}

@@ -149,9 +149,9 @@ package struct Volume: Hashable, Coded {
     package var parent: VolumeID
     package var state = State.converting
     package var settings = VolumeSettings()
-    /// The last barrier that took a snapshot, or changed the goal or the code.
+    /// The last barrier that took a snapshot, or changed the goal, the code or a medium.
     package var barrier = BarrierNumber.none
-    /// The last barrier that changed the goal or the code.
+    /// The last barrier that changed the goal, the code or a medium.
     package var goalBarrier = BarrierNumber.none
     /// The times from which the next hourly and the next daily snapshot are due.
     var nextHourly = Timestamp.zero

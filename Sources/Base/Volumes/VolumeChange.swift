@@ -195,7 +195,7 @@ package struct WriteLease: Hashable, Coded {
     package var barrier: BarrierNumber
     /// The allowance that this grant adds.
     package var allowance: VolumeUsage
-    /// The volume's goal; 0 if it follows the cell.
+    /// 0 if the sets of the cell's class may take the volume's new chunks. Only that is tested.
     package var goal: UInt8
     /// Sets of that goal for new files. The leader adds them to its reply.
     package var sets: [SetView] = []

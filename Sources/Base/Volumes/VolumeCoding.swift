@@ -1,25 +1,45 @@
-// The erasure coding of a volume: what an operator sets, and which of its data is cold.
+// The code and the media of a volume, and which of its data is cold.
 
 /// Nil means that the enclosing volume or the default decides.
 package struct CodingOptions: Hashable, Coded {
-    package static let defaultColdAfterSeconds: UInt32 = 3_600
     package static let leastColdAfterSeconds: UInt32 = 10
 
     /// `.some(nil)` keeps all data in replicas, whatever the enclosing volume does.
     package var code: ErasureCode??
     package var coldAfterSeconds: UInt32?
+    /// The media of replicas and of stripes. `.some(nil)` allows any disk.
+    package var media: Medium??
+    package var coldMedia: Medium??
 
-    package init(code: ErasureCode?? = nil, coldAfterSeconds: UInt32? = nil) {
+    package init(
+        code: ErasureCode?? = nil, coldAfterSeconds: UInt32? = nil, media: Medium?? = nil,
+        coldMedia: Medium?? = nil
+    ) {
         (self.code, self.coldAfterSeconds) = (code, coldAfterSeconds)
+        (self.media, self.coldMedia) = (media, coldMedia)
     }
 
-    /// The code that the volume itself names.
+    /// These options, with those of the enclosing volumes where they have none.
+    package func inheriting(_ outer: CodingOptions) -> CodingOptions {
+        CodingOptions(
+            code: code ?? outer.code, coldAfterSeconds: coldAfterSeconds ?? outer.coldAfterSeconds,
+            media: media ?? outer.media, coldMedia: coldMedia ?? outer.coldMedia)
+    }
+
+    /// What these options name, without inheritance.
     package var ownCode: ErasureCode? { code.flatMap(\.self) }
+    package var coldAfter: UInt32 { coldAfterSeconds ?? 3_600 }
+    package var medium: Medium? { media.flatMap(\.self) }
+    package var coldMedium: Medium? { (coldMedia ?? media).flatMap(\.self) }
+    package var groupClass: GroupClass? { ownCode.map { GroupClass($0, on: coldMedium) } }
     package var isValid: Bool { coldAfterSeconds ?? .max >= Self.leastColdAfterSeconds }
 
-    package func encode(into writer: inout ByteWriter) { writer.put(code, coldAfterSeconds) }
+    package func encode(into writer: inout ByteWriter) {
+        writer.put(code, coldAfterSeconds, media, coldMedia)
+    }
     package init(from reader: inout ByteReader) throws(DecodeError) {
         (code, coldAfterSeconds) = try (reader.get(), reader.get())
+        (media, coldMedia) = try (reader.get(), reader.get())
     }
 }
 

@@ -47,7 +47,8 @@ package enum ContentSource: Hashable, Sendable, CustomStringConvertible {
 }
 
 package struct VolumeRequest: Sendable {
-    private static let parameterNames = ["goal", "files", "keepDeleted", "code", "coldAfter"]
+    private static let parameterNames =
+        ["goal", "files", "keepDeleted"] + CodingOptions.Name.allCases.map { "\($0)" }
     /// The driver's own directories count against the quota on files.
     private static let minimumFiles: UInt64 = 10
 
@@ -79,14 +80,14 @@ package struct VolumeRequest: Sendable {
             + "source=\(source?.description ?? "none")"
             + (coding.code.map { " code=\($0?.description ?? "none")" } ?? "")
             + (coding.coldAfterSeconds.map { " coldAfter=\($0)" } ?? "")
+            + (coding.media.map { " media=" + Medium.text($0) } ?? "")
+            + (coding.coldMedia.map { " coldMedia=" + Medium.text($0) } ?? "")
     }
 
     package static func coding(from parameters: [String: String]) throws -> CodingOptions {
         var options = CodingOptions()
         do throws(MartletError) {
-            try options.apply(
-                code: parameters["code"], coldAfter: parameters["coldAfter"],
-                names: ("the parameter code", "the parameter coldAfter"))
+            try options.apply({ parameters["\($0)"] }, label: { "the parameter \($0)" })
         } catch {
             throw DriverError(error)
         }

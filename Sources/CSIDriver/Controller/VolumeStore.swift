@@ -142,10 +142,11 @@ struct VolumeStore {
     }
 
     func setCoding(_ options: CodingOptions, of status: VolumeStatus) throws {
-        guard try service.codingOptions(of: status) != options else { return }
-        if let code = options.ownCode, let cell = try service.coding(of: []) {
-            _ = try CodeChoice(code, in: cell)
-        }
+        let old = try service.codingOptions(of: status)
+        guard old != options else { return }
+        let goal = try service.status(of: status.volume.id)?.goal ?? status.goal
+        _ = try service.check(
+            options, replacing: old, in: status.volume.parent, goal: Redundancy(stored: goal))
         try service.perform(.setCoding(status.volume.id, options), status.path.name)
     }
 

@@ -24,6 +24,7 @@ extension ChunkServerCore {
             dropped: confirmed.dropped, cut: confirmed.cut, connections: surroundings.connections,
             fences: fences.settled, ends: confirmed.ends)
         report.mark = witness.last
+        if !reporter.olderMasters.contains(reporter.target) { report.medium = store.medium }
         effects.append(.send(.master(reporter.target), report.frame(request: number)))
     }
 

@@ -38,7 +38,7 @@ package struct Reporter: Sendable {
     /// The masters that were sent a report since their last refusal. They may have asked for all
     /// sets in an answer that was lost.
     private var contacted: Set<MasterID> = []
-    /// The masters whose release does not record accepted losses (C30).
+    /// The masters whose release records neither accepted losses (C30) nor media.
     private(set) var olderMasters: Set<MasterID> = []
 
     package init(masters: [MasterID]) { contact = LeaderContact(masters: masters) }

@@ -18,6 +18,7 @@ package enum MetadataItem: UInt8, Comparable {
     case predecessor
     case volumeNotes, calendar, absentDisk, elections, archiveChunk
     case volumeCoding, codingSettings, layerStamp, stripeGroup, stripe, encoding
+    case diskMedium
 
     package static func < (left: Self, right: Self) -> Bool { left.rawValue < right.rawValue }
 }
@@ -66,7 +67,7 @@ package struct MetadataWriter: Sendable {
     }
 
     /// The same, but it writes nothing for an element that `isWanted` rejects.
-    mutating func walk<Element>(
+    package mutating func walk<Element>(
         _ table: OrderedTable<Element>, where isWanted: (Element) -> Bool,
         _ encode: (inout ByteWriter, Element) -> Void
     ) {

@@ -125,7 +125,7 @@ extension FileTree {
         }
         for notes in volumes.notes { sum.add(notes.encode) }
         writer = MetadataWriter(from: .volumeCoding)
-        while writer.stage != nil {
+        while let stage = writer.stage, stage <= .encoding {
             encoder.encodeNext(of: self, into: &writer)
             guard writer.count > 0 else { continue }
             let item = writer.takeBlock(writer.count)

@@ -70,7 +70,7 @@ struct VolumeItemEncoder: Sendable {
             .reply, .holding, .server, .disk, .set, .operations, .released, .drop, .load,
             .loadedSet, .lock, .reservation, .settings, .facts, .event, .key, .restrictedSession,
             .policy, .expiredKey, .planThreshold, .archive, .pinnedLayer, .predecessor,
-            .discardedSet, .calendar, .absentDisk, .elections, .archiveChunk, nil:
+            .discardedSet, .calendar, .absentDisk, .elections, .archiveChunk, .diskMedium, nil:
             preconditionFailure("not an item of volumes")
         }
     }
@@ -138,7 +138,7 @@ extension FileTree {
             .reply, .holding, .server, .disk, .set, .operations, .released, .drop, .load,
             .loadedSet, .lock, .reservation, .settings, .facts, .event, .key, .restrictedSession,
             .policy, .expiredKey, .planThreshold, .archive, .pinnedLayer, .predecessor,
-            .discardedSet, .calendar, .absentDisk, .elections, .archiveChunk:
+            .discardedSet, .calendar, .absentDisk, .elections, .archiveChunk, .diskMedium:
             return false
         }
         return true

@@ -2,6 +2,14 @@
 
 package import Base
 
+/// Where jobs need room before they are offered.
+package enum JobTarget {
+    /// An open group, for a layer of this length.
+    case groups(GroupClass, length: UInt32)
+    /// Sets on another medium than the data's present one.
+    case sets(SetClass)
+}
+
 /// The work that remains on a chain.
 struct ChainWork {
     var volume: VolumeID
@@ -11,21 +19,21 @@ struct ChainWork {
     var sets: [SetID] = []
     /// The visible length of the chunk, which bounds what a job copies.
     var length: UInt32 = 0
-    /// The code for which the jobs need an open group.
-    var code: ErasureCode?
-    /// The chunk is not stored at the goal or with the code of its volume.
+    var target: JobTarget?
+    /// The chunk is not stored in the class that its volume asks for.
     var isMoving = false
     var isTooDeep = false
+
+    var groups: GroupClass? { if case .groups(let kind, _)? = target { kind } else { nil } }
 }
 
 package struct ChainInspector {
     let tree: FileTree
     let cellGoal: Redundancy
-    private let goal: (SetID) -> UInt8
+    private let setClass: (SetID) -> SetClass
 
-    /// `goal` returns the fixed goal of a set, or 0.
-    package init(_ tree: FileTree, cellGoal: Redundancy, goal: @escaping (SetID) -> UInt8) {
-        (self.tree, self.cellGoal, self.goal) = (tree, cellGoal, goal)
+    package init(_ tree: FileTree, cellGoal: Redundancy, setClass: @escaping (SetID) -> SetClass) {
+        (self.tree, self.cellGoal, self.setClass) = (tree, cellGoal, setClass)
     }
 
     /// Returns nil if the chain needs nothing. Subtracts the visited entries from `budget`.
@@ -47,17 +55,19 @@ package struct ChainInspector {
         }
     }
 
-    /// The code that a layer should get now; nil if it should stay as it is.
-    package func wantedCode(of layer: ChunkID) -> ErasureCode? {
-        tree.layers.frozen[layer].flatMap(encoding)?.code
+    /// The class of the stripe that a layer should get now; nil if it should stay as it is.
+    package func wantedClass(of layer: ChunkID) -> GroupClass? {
+        tree.layers.frozen[layer].flatMap(encoding)?.groups
     }
 
-    private func code(of chunk: FrozenChunk) -> ErasureCode? {
-        chunk.stripe == .none ? nil : tree.stripes[chunk.set]?.code
+    private func groupClass(of chunk: FrozenChunk) -> GroupClass? {
+        guard chunk.stripe != .none, let group = tree.stripes[chunk.set] else { return nil }
+        return GroupClass(group.code, on: setClass(group.columns[0]).medium)
     }
 
     private func toleratedLosses(of chunk: FrozenChunk) -> Int {
-        code(of: chunk)?.parity ?? cellGoal.overridden(by: goal(chunk.set)).toleratedLosses
+        groupClass(of: chunk)?.code.parity
+            ?? cellGoal.overridden(by: setClass(chunk.set).goal).toleratedLosses
     }
 
     /// A layer that is not cold yet has work without a job.
@@ -66,15 +76,16 @@ package struct ChainInspector {
             return nil
         }
         let (volume, isShared) = tree.owner(of: chunk)
-        guard let wanted = tree.volumes.code(of: volume), wanted != code(of: chunk),
-            !isShared || wanted.parity >= toleratedLosses(of: chunk)
+        guard let wanted = tree.volumes.coding(of: volume).groupClass,
+            wanted != groupClass(of: chunk),
+            !isShared || wanted.code.parity >= toleratedLosses(of: chunk)
         else { return nil }
         guard chunk.stamp < tree.volumes.coldBefore(in: volume) else {
             return ChainWork(volume: volume)
         }
         return ChainWork(
             volume: volume, jobs: [.encode(chunk.key)], sets: [chunk.set], length: chunk.length,
-            code: wanted, isMoving: true)
+            target: .groups(wanted, length: chunk.length), isMoving: true)
     }
 
     /// The last layer of a chain. Its code depends on all layers above it.
@@ -93,14 +104,14 @@ package struct ChainInspector {
     /// Whether a live chunk must be flattened for the sake of one of its layers. A shared layer
     /// with enough redundancy stays, because a copy would only use more space.
     private func isMisplaced(_ chunk: FrozenChunk, isShared: Bool, in volume: VolumeID) -> Bool {
-        let (fixed, wanted) = (tree.volumes.goal(of: volume), tree.volumes.code(of: volume))
-        if encoding(of: chunk)?.code != nil { return false }
-        var needed = cellGoal.overridden(by: fixed).toleratedLosses
-        if let own = code(of: chunk) {
+        let (fixed, wanted) = (tree.volumes.setClass(of: volume), tree.volumes.code(of: volume))
+        if encoding(of: chunk)?.groups != nil { return false }
+        var needed = cellGoal.overridden(by: fixed.goal).toleratedLosses
+        if let own = groupClass(of: chunk)?.code {
             needed = min(needed, wanted?.parity ?? needed)
             return isShared ? own.parity < needed : own != wanted
         }
-        return isShared ? toleratedLosses(of: chunk) < needed : goal(chunk.set) != fixed
+        return isShared ? toleratedLosses(of: chunk) < needed : setClass(chunk.set) != fixed
     }
 
     /// The chains above a changed chunk whose jobs can include it.
@@ -135,8 +146,8 @@ package struct ChainInspector {
         else { return nil }
         let (record, base) = (tree.inodes[slot], tree.layers.reference(of: file, index))
         let top = tree.chunks.chunk(index, of: file, record)
-        let wanted = tree.volumes.goal(of: record.volume)
-        let isTopMisplaced = top.map { goal($0.set) != wanted } ?? false
+        let wanted = tree.volumes.setClass(of: record.volume)
+        let isTopMisplaced = top.map { setClass($0.set) != wanted } ?? false
         var work = ChainWork(volume: record.volume, length: chunkLength(index, size: record.size))
         let isCold =
             base == nil && top != nil && work.length > Limits.replicatedChunk && tree.isCold(slot)
@@ -145,8 +156,9 @@ package struct ChainInspector {
         // An orphan can get a link again.
         guard record.links > 0 else { return work }
         if isCold {
-            (work.code, work.isMoving) = (tree.volumes.code(of: record.volume), true)
-            work.jobs = [.freeze(file, index: index)]
+            let (groups, length) = (tree.volumes.coding(of: record.volume).groupClass, work.length)
+            work.target = groups.map { .groups($0, length: length) }
+            (work.jobs, work.isMoving) = ([.freeze(file, index: index)], true)
             return work
         }
         let chain = tree.layers.chain(from: base).map { $0.chunk }
@@ -177,6 +189,11 @@ package struct ChainInspector {
         guard !work.jobs.isEmpty else { return isTopMisplaced ? work : nil }
         work.sets = sources.map(\.set)
         if let top { work.sets.append(top.set) }
+        if work.isMoving, wanted.medium != nil, chain.count < Limits.flattenedDepth,
+            work.sets.contains(where: { setClass($0).medium != wanted.medium })
+        {
+            work.target = .sets(wanted)
+        }
         return work
     }
 

@@ -14,12 +14,17 @@ struct JobBacklog: Sendable {
         let signature: UInt32
         let movingBytes: UInt32
         let isTooDeep: Bool
-        /// Whether a worker has received these jobs, and how often they could not be offered.
+        /// Whether a worker has received these jobs, and how often they were postponed.
         var wasOffered = false
         var waits: UInt8 = 0
         var due: Instant
 
         var isFresh: Bool { !wasOffered && waits == 0 }
+
+        /// The first wait is half a second. It doubles six times.
+        mutating func postpone(now: Instant) {
+            (due, waits) = (now + .milliseconds(500 << waits), min(waits + 1, 6))
+        }
     }
     private struct Ticket: Keyed, Comparable, Sendable {
         let due: Instant

@@ -3,7 +3,7 @@
 //   event                                       the leader inspects
 //   a chain changes                             that chain
 //   the goal of a volume changes                the files of that volume
-//   the code of a volume changes                the files of that volume, and all layers
+//   the code or a medium of a volume changes    the files of that volume, and all layers
 //   a cold barrier passes                       the files that have become cold
 //   election, new cell goal, lost changes       all layers, and the volumes that have had a goal
 //   the backlog overflows                       all layers, and the volumes that lost entries
@@ -23,8 +23,6 @@ package struct LayerJobs: Sendable {
     /// An unfinished job is offered again after `jobTime`, and a declined job after `declinedTime`.
     private static let jobTime = Interval.seconds(60)
     private static let declinedTime = Interval.seconds(3_600)
-    /// A chain that cannot be offered waits half a second. The wait doubles this many times.
-    private static let doublings: UInt8 = 6
 
     private var backlog: JobBacklog
     private var sweeps = SweepRotation()
@@ -156,7 +154,8 @@ package struct LayerJobs: Sendable {
 
     // MARK: Workers
 
-    /// Postpones jobs that are not worth their copying, unless their chains have changed.
+    /// Postpones jobs that are not worth their copying, unless their chains have changed. A freeze
+    /// or an encoding is declined only after a failure, and is soon repeated.
     package mutating func decline(_ jobs: [LayerJob], _ inspector: ChainInspector, now: Instant) {
         var budget = 0
         for job in jobs.prefix(2 * Self.batch.jobs) {
@@ -165,17 +164,18 @@ package struct LayerJobs: Sendable {
                 var entry = backlog[head]
             else { continue }
             (entry.wasOffered, entry.due) = (true, now + Self.declinedTime)
+            if job.concernsStripe { entry.postpone(now: now) }
             backlog.insert(entry)
         }
         visits -= budget
     }
 
     /// Returns jobs of the volume whose turn it is, and whether more chains are due. A job is
-    /// offered only while its sets serve, because the worker would wait for them. `hasGroup` tells
-    /// whether a layer of this length can be encoded now.
+    /// offered only while its sets serve, because the worker would wait for them, and while its
+    /// target has room.
     package mutating func take(
         _ inspector: ChainInspector, now: Instant, isServing: (SetID) -> Bool,
-        hasGroup: (ErasureCode, UInt32) -> Bool = { _, _ in false }
+        hasRoom: (JobTarget) -> Bool
     ) -> (jobs: [LayerJob], hasMore: Bool) {
         if now >= queryBudget.until { queryBudget = (Self.budget.visits, now + Self.budget.period) }
         var jobs: [LayerJob] = []
@@ -183,7 +183,7 @@ package struct LayerJobs: Sendable {
             let before = visits
             jobs = takeBatch(of: volume, inspector, now: now) { work in
                 work.sets.allSatisfy(isServing)
-                    && work.code.map { hasGroup($0, work.length) } ?? true
+                    && work.target.map(hasRoom) ?? true
             }
             backlog.endTurn(of: volume, now: now)
             if jobs.isEmpty { queryBudget.visits -= visits - before }
@@ -209,8 +209,7 @@ package struct LayerJobs: Sendable {
                 bytes += entry.wasOffered ? Limits.chunk : Int(work.length)
                 (entry.wasOffered, entry.due) = (true, now + Self.jobTime)
             } else {
-                entry.due = now + .milliseconds(500 << entry.waits)
-                entry.waits = min(entry.waits + 1, Self.doublings)
+                entry.postpone(now: now)
             }
             backlog.insert(entry)
         }

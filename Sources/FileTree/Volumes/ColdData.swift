@@ -3,12 +3,13 @@
 package import Base
 
 extension VolumeTable {
+    /// The volume's own and inherited options.
+    package func coding(of id: VolumeID) -> CodingOptions {
+        chain(id).reduce(CodingOptions()) { $0.inheriting($1.volume.coding) }
+    }
     /// Nil if the volume keeps all data in replicas.
     package func code(of id: VolumeID) -> ErasureCode? {
         inherited(id) { $0.coding.code }.flatMap(\.self)
-    }
-    package func coldAfterSeconds(in id: VolumeID) -> UInt32 {
-        inherited(id) { $0.coding.coldAfterSeconds } ?? CodingOptions.defaultColdAfterSeconds
     }
 
     /// Data of the volume with a lower stamp is cold. Snapshots can refer to a removed volume,
@@ -29,13 +30,18 @@ extension VolumeTable {
         return index.volumes(.cold, in: 0...UInt64(clamping: time.nanoseconds))
     }
 
-    /// The distinct codes of volumes, in ascending order.
-    package var codes: [ErasureCode] {
-        ErasureCode.all.filter { index.contains(.code, UInt64($0.rawValue)) }
+    /// The classes that volumes may need: each of their codes on each of their media.
+    package var groupClasses: [GroupClass] {
+        let media = media(.coldMedium)
+        return ErasureCode.all.filter { index.contains(.code, UInt64($0.rawValue)) }
+            .flatMap { code in media.map { GroupClass(code, on: $0) } }
     }
 
-    func changesCode(_ id: VolumeID, to options: CodingOptions) -> Bool {
-        code(of: id) != options.code ?? code(of: self[id]?.parent ?? .none)
+    /// Whether the options give other classes to the volume, or to one that is nested in it.
+    func movesData(of id: VolumeID, to options: CodingOptions) -> Bool {
+        let (old, new) = (coding(of: id), options.inheriting(coding(of: self[id]?.parent ?? .none)))
+        return old.ownCode != new.ownCode || old.medium != new.medium
+            || old.coldMedia != new.coldMedia
     }
 }
 
@@ -49,12 +55,12 @@ extension FileTree {
         layers.stripes.settings = settings
     }
 
-    /// A new code makes all existing data cold. Like a new goal, it freezes a file at its next
-    /// write, and starts a sweep.
+    /// Like a new goal, a new code or medium freezes a file at its next write, and starts a sweep.
+    /// A new code also makes all existing data cold.
     mutating func setCoding(_ options: CodingOptions, of id: VolumeID) throws(Refusal) {
         guard try active(id).coding != options else { return }
         let old = volumes.covered(by: id).map { ($0, volumes.code(of: $0)) }
-        if volumes.changesCode(id, to: options) { try passGoalBarrier(of: id) }
+        if volumes.movesData(of: id, to: options) { try passGoalBarrier(of: id) }
         changeSettings(of: id) { $0.coding = options }
         for (inner, code) in old {
             let (new, barrier) = (volumes.code(of: inner), volumes.counters.barrier)
@@ -68,7 +74,7 @@ extension FileTree {
     }
 
     private func nextColdBarrier(in volume: VolumeID) -> Timestamp {
-        calendar.logTime(of: context.time) + .seconds(Int64(volumes.coldAfterSeconds(in: volume)))
+        calendar.logTime(of: context.time) + .seconds(Int64(volumes.coding(of: volume).coldAfter))
     }
 
     package mutating func passColdBarrier(of id: VolumeID, at time: Timestamp, format: UInt16)

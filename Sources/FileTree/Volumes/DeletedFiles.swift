@@ -172,7 +172,7 @@ extension FileTree {
         if old == volume {
             thaw(slot)
         } else if context.hasDeletedDetails, inodes[slot].kind == .file,
-            volumes.goal(of: old) != volumes.goal(of: volume) || isThawDue(file)
+            volumes.setClass(of: old) != volumes.setClass(of: volume) || isThawDue(file)
         {
             // The layer workers move frozen chunks to the goal of their file (V12).
             guard chunks.cuts[file] == nil else { return false }

@@ -23,6 +23,8 @@ struct VolumeIndex: Sendable {
         case code
         /// The log time of the next cold barrier, if the volume needs one.
         case cold
+        /// The volume's own media, of replicas and of stripes.
+        case medium, coldMedium
     }
     private struct Mark: Keyed, Comparable, Sendable {
         var topic: Topic
@@ -79,6 +81,8 @@ struct VolumeIndex: Sendable {
         add(.snapshot, volume.dueSnapshot(at: Timestamp(nanoseconds: .max))?.since.nanoseconds)
         add(.goal, volume.settings.goal)
         add(.code, volume.coding.ownCode?.rawValue)
+        add(.medium, volume.coding.medium?.rawValue)
+        add(.coldMedium, volume.coding.coldMedium?.rawValue)
         if volume.state == .active, volume.cold.remaining > 0 {
             add(.cold, volume.cold.due.nanoseconds)
         }

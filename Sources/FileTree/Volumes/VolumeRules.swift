@@ -177,10 +177,11 @@ extension FileTree {
             let room = MetadataLedger.unreservedInodes(in: volume, self)
             let allowance = leases.grant(
                 need, in: volume, to: session, number: number, inodeRoom: room, &volumes)
+            let own = volumes.setClass(of: volume)
             return .leased(
                 WriteLease(
                     volume: volume, barrier: volumes.leaseBarrier(of: volume),
-                    allowance: allowance, goal: volumes.goal(of: volume)))
+                    allowance: allowance, goal: own == .cell ? 0 : max(1, own.goal)))
         case .release(let volume, let number):
             if let lease = leases.lease(of: session, in: volume), lease.number <= number {
                 leases.remove(lease, &volumes)

@@ -107,7 +107,18 @@ package struct VolumeTable: Sendable {
         return nil
     }
     /// 0 means the cell's goal.
-    package func goal(of id: VolumeID) -> UInt8 { inherited(id) { $0.settings.goal } ?? 0 }
+    package func goal(of id: VolumeID) -> UInt8 { setClass(of: id).goal }
+    package func setClass(of id: VolumeID) -> SetClass {
+        var (goal, media) = (UInt8?.none, Medium??.none)
+        for entry in chain(id) {
+            (goal, media) = (goal ?? entry.volume.settings.goal, media ?? entry.volume.coding.media)
+        }
+        return SetClass(goal: goal ?? 0, medium: media.flatMap(\.self))
+    }
+    /// Nil, and the media that volumes name.
+    func media(_ topic: VolumeIndex.Topic) -> [Medium?] {
+        [nil] + Medium.allCases.filter { index.contains(topic, UInt64($0.rawValue)) }
+    }
     package func keepDeletedSeconds(in id: VolumeID) -> UInt32 {
         inherited(id) { $0.settings.keepDeletedSeconds } ?? VolumeSettings.defaultKeepDeletedSeconds
     }
@@ -229,14 +240,22 @@ extension FileTree {
     package var volumeGoals: [UInt8] {
         (1...Limits.volumeGoal).filter { volumes.index.contains(.goal, UInt64($0)) }
     }
+    /// The classes that volumes may need, besides the cell's. Each goal is combined with each
+    /// medium, because a nested volume can inherit either.
+    package var setClasses: [SetClass] {
+        let media = volumes.media(.medium)
+        return ([0] + volumeGoals).flatMap { goal in media.map { SetClass(goal: goal, medium: $0) }
+        }
+        .filter { $0 != .cell }
+    }
 
     /// The innermost volume that contains a live inode.
     package func volume(of inode: InodeID) -> VolumeID {
         inodes.find(inode).map { inodes[$0].volume } ?? .none
     }
-    /// The goal for new chunks of a file, or of the files in a directory; 0 for the cell's goal.
-    package func goal(of inode: InodeID) -> UInt8 {
-        hasVolumes ? volumes.goal(of: volume(of: inode)) : 0
+    /// The class for new chunks of a file, or of the files in a directory.
+    package func setClass(of inode: InodeID) -> SetClass {
+        hasVolumes ? volumes.setClass(of: volume(of: inode)) : .cell
     }
 
     package func isVolumeRoot(_ inode: InodeID) -> Bool { volumes.volume(rootedAt: inode) != nil }

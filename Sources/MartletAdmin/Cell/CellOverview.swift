@@ -188,6 +188,11 @@ package struct CellOverview: Sendable {
         return sets.filter { $0.configuration.members.contains(where: disks.contains) }
     }
 
+    func medium(of disk: DiskID) -> Medium { coding.hardDisks.contains(disk) ? .hdd : .ssd }
+    func medium(of server: ServerStatus) -> String? {
+        server.disks.first.map { "\(medium(of: $0.disk))" }
+    }
+
     /// The input of the placement rules: every disk with its usage.
     package var view: ClusterView {
         var view = ClusterView(
@@ -198,12 +203,13 @@ package struct CellOverview: Sendable {
             disks: status.servers.enumerated().flatMap { index, server in
                 // Two servers may report one disk if it was cloned or moved.
                 server.disks.filter { homes[$0.disk] == index }.map {
-                    ClusterView.Disk($0, of: server.id)
+                    ClusterView.Disk($0, of: server.id, medium(of: $0.disk))
                 }
             },
             sets: [])
         let betweenServers = repair.brokenLinks.filter { $0.from != $0.to }
         view.links = LinkMap(broken: betweenServers.map { ($0.from, $0.to) })
+        view.separatesMedia = coding.separatesMedia
         view.rest(facts.resting.map(\.server), goal: Redundancy(stored: status.goal))
         return view
     }

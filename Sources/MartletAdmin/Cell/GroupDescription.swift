@@ -16,7 +16,6 @@ extension CodingObstacle {
 
 extension GroupStatus {
     var unsound: [Column] { columns.filter { !$0.isSound } }
-    var isUndecodable: Bool { stripes > 0 && spare() < 0 }
 }
 
 extension CellOverview {
@@ -30,7 +29,11 @@ extension CellOverview {
     }
 
     func state(of group: GroupStatus) -> String {
-        let missing = group.unsound.map { name(of: $0.disk) }
+        // A column that was given up has a new disk, which never had its shards.
+        let givenUp = group.columns.count(where: \.isGivenUp)
+        let missing =
+            group.unsound.filter { !$0.isGivenUp }.map { name(of: $0.disk) }
+            + (givenUp == 0 ? [] : [counted(givenUp, "abandoned disk")])
         let rebuild = group.replacement.map { "; its stripes are moving to group \($0)" } ?? ""
         guard !missing.isEmpty else { return "has all its shards" + rebuild }
         let effect =
@@ -45,19 +48,20 @@ extension CellOverview {
                 position < group.code.data ? "data" : "parity", "\(column.set)",
                 name(of: column.disk), "\(column.disk)",
                 server(of: column.disk)?.address.network ?? "-",
-                column.isSound ? "sound" : "missing or damaged",
+                column.isSound ? "intact" : column.isGivenUp ? "given up" : "missing or damaged",
             ]
         }
         return
-            "group \(group.id), code \(group.code), \(group.stripes) stripes: \(state(of: group))"
-            + "\n\n" + table([["SHARD", "SET", "CHUNK SERVER", "DISK", "ADDRESS", "STATE"]] + rows)
+            "group \(group.id), code \(group.code), \(counted(group.stripes, "stripe")): "
+            + state(of: group) + "\n\n"
+            + table([["SHARD", "SET", "CHUNK SERVER", "DISK", "ADDRESS", "STATE"]] + rows)
     }
 
     func json(_ group: GroupStatus) -> JSON {
         let columns = group.columns.map { column in
             JSON([
                 "set": column.set.rawValue, "disk": "\(column.disk)",
-                "chunkserver": name(of: column.disk), "sound": column.isSound,
+                "chunkserver": name(of: column.disk), "intact": column.isSound,
             ])
         }
         return JSON([

@@ -44,7 +44,9 @@ extension CellOverview {
             switch task.kind {
             case .repair: "adding a replica"
             case .drain where task.from.flatMap({ server(of: $0) }).map(isDraining) == false:
-                "moving the replica off \(from), which a client cannot reach"
+                "moving the replica off \(from), which "
+                    + (coding.separatesMedia ? "has another medium, or which " : "")
+                    + "a client cannot reach"
             case .drain: "moving the replica off \(from), which is being drained"
             case .move: "moving the replica off \(from) for a rebalance plan"
             }

@@ -4,6 +4,7 @@ package import Base
 import Glibc
 package import MartletKit
 import Placement
+import Platform
 import Supervisor
 import Wire
 
@@ -30,7 +31,10 @@ package struct FsckReport: Report {
         checked = try overview.scan(admin)
         let found = Self.findings(overview)
         var left = found
-        let coding = overview.coding
+        let (coding, start) = (overview.coding, BootClock.now())
+        var secondsLeft: Int? {
+            repairSeconds.map { max(0, $0 - Int((BootClock.now() - start).wholeSeconds)) }
+        }
         if let repairSeconds, !found.isEmpty {
             try Self.separate(found, overview, admin)
             for _ in 0..<repairSeconds * 2
@@ -44,8 +48,8 @@ package struct FsckReport: Report {
             overview = try overview.loading(.named(corrected.sorted()), from: admin)
         }
         restore = try RestoreDamage(admin, all: true)
-        goals = try GoalFindings(admin.fileSystem, repairSeconds: repairSeconds)
-        stripes = try StripeFindings(coding, admin, repairSeconds: repairSeconds)
+        goals = try GoalFindings(admin.fileSystem, repairSeconds: secondsLeft)
+        stripes = try StripeFindings(coding, admin, repairSeconds: secondsLeft)
         (self.found, self.left, self.overview) = (found, left, overview)
         repair = repairSeconds != nil
     }

@@ -134,9 +134,6 @@ extension CellOverview {
     private static func stall(_ seconds: UInt32) -> String {
         "has made no progress for \(Amounts.duration(UInt64(seconds)))"
     }
-    private func counted(_ count: UInt32, _ noun: String) -> String {
-        "\(count) \(noun)" + (count == 1 ? "" : "s")
-    }
 }
 
 extension VolumeFault {

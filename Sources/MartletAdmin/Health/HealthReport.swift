@@ -79,7 +79,8 @@ package struct HealthReport: PlainReport {
         // The texts describe the first set of each finding, and count the sets of lost disks.
         let lostDisks = facts.lost.filter { overview.setCount(on: $0) > 0 }
         let overview = try overview.loading(
-            .named(findings.compactMap(\.sets.first)) + lostDisks.map { .disk($0) }, from: source)
+            .named(findings.compactMap(\.sets.first) + overview.coding.foreign.prefix(1))
+                + lostDisks.map { .disk($0) }, from: source)
         let words = HealthText(
             overview: overview, files: files, restore: restore, undecodable: undecodable)
         let mutes = overview.facts.muted.filter { $0.until > overview.facts.time }
@@ -206,7 +207,9 @@ extension CellOverview {
                     id: $0.set, conditions: SetConditions(rawValue: $0.conditions),
                     repairWait: $0.repairWait)
             }, unknown: operations.unknownSets)
-        facts.sets += coding.crowded.map { HealthFacts.FaultySet(id: $0, conditions: .misplaced) }
+        facts.sets += Set(coding.crowded + coding.foreign).map {
+            HealthFacts.FaultySet(id: $0, conditions: .misplaced)
+        }
         facts.sets.sort { $0.id < $1.id }
         facts.refusing = status.servers.filter(\.isUp).flatMap(\.disks).filter(\.refusesData)
             .map(\.disk)

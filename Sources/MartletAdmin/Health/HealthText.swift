@@ -103,12 +103,8 @@ struct HealthText {
             return overview.faults(finding.code).map(\.text).joined()
                 + "; files that cannot be read in full: "
                 + abridged(undecodable.paths.map(printable), to: 20)
-        case .copiesMisplaced where first?.groups.isEmpty == false:
-            return
-                "the shards of \(who) lie on a host that has more than its share of their stripes"
         case .copiesMisplaced:
-            return
-                "replicas of \(who) share a server, host or rack although another one is available"
+            return overview.misplacements(of: finding.sets).map(\.cause).joined(separator: "; ")
         case .copyingBlocked:
             let reason = first?.task?.waits.map(overview.text) ?? service(of: first?.id)
             return "\(who): waiting for \(reason)"
@@ -184,6 +180,8 @@ struct HealthText {
         case .writesFail:
             return "remove files; martlet trash empty; add a chunk server, then run martlet "
                 + "rebalance plan"
+                + (overview.coding.separatesMedia
+                    ? "; or move a volume off the full medium (martlet volume set --media)" : "")
                 + (overview.archive.restoredFrom == nil
                     ? "" : "; martlet meta discard lists the data that the restore left behind")
         case .serverDown: return nextForDown(finding.servers)
@@ -204,10 +202,8 @@ struct HealthText {
             return "add a chunk server, then run martlet rebalance plan"
         case .setUnderReplicated, .copyIncomplete, .copyingBlocked:
             return "martlet explain \(set)"
-        case .copiesMisplaced where self.set(finding.sets.first)?.groups.isEmpty == false:
-            return "the leader moves the shards when another host has a disk with room, and no "
-                + "server is in maintenance; martlet explain \(set)"
-        case .copiesMisplaced: return "martlet fsck --repair"
+        case .copiesMisplaced:
+            return overview.misplacements(of: finding.sets).map(\.next).joined(separator: "; ")
         case .dataLost: return losses(byDamage: nextForLost, byRestore: restore.next)
         case .damagedRecords: return "martlet scrub status; if more damage appears, replace \(disk)"
         case .copiesDisputed: return "martlet scrub status, and martlet verify PATH"
@@ -224,7 +220,10 @@ struct HealthText {
         case .clientCannotReach:
             return Self.linkAdvice
                 + "; if others wait for a blocked client, martlet client evict drops its writes"
-        case .shardsMissing where overview.coding.degraded.contains(where: \.isUndecodable):
+        case .shardsMissing
+        where overview.coding.degraded.flatMap(\.unsound).allSatisfy(\.isGivenUp):
+            return "remove or replace the files that martlet fsck lists"
+        case .shardsMissing where overview.coding.degraded.contains(where: { $0.isUndecodable() }):
             return "start the servers that are down; " + Self.lossAdvice
                 + ", and then remove or replace the files"
         case .shardsMissing:
@@ -233,7 +232,7 @@ struct HealthText {
                 + "if a host with too few of them has a disk with room; otherwise add a disk"
         case .codingBlocked:
             return "start the servers that are down, add disks or free space, or choose a narrower "
-                + "code: martlet volume set PATH --code"
+                + "code or another medium: martlet volume set PATH --code, or --cold-media"
         case .linkBroken: return Self.linkAdvice
         case .clientBlocksOthers:
             return "restore its link to the chunk servers; otherwise the leader evicts it after "

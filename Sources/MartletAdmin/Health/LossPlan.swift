@@ -153,6 +153,10 @@ package struct LossPlan {
         func names(_ disks: [DiskID]) -> String {
             disks.map { overview.name(of: $0) }.joined(separator: ", ")
         }
+        if isTotal, !set.groups.isEmpty {
+            return "lost: all \(set.chunks) shards, even if \(names(absent)) returns; martlet fsck "
+                + "lists the files that cannot be decoded without them"
+        }
         guard !isTotal else {
             return "lost: all \(set.chunks) chunks, even if a member returns: \(names(absent))"
         }

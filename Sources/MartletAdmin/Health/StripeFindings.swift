@@ -19,7 +19,7 @@ struct UndecodableFiles {
     init() {}
 
     init(_ facts: CodingFacts, _ admin: Admin, all: Bool) throws(MartletError) {
-        var cursor: UInt64? = facts.degraded.contains(where: \.isUndecodable) ? 0 : nil
+        var cursor: UInt64? = facts.degraded.contains { $0.isUndecodable() } ? 0 : nil
         for _ in 0..<(all ? Int.max : Self.pages) {
             guard let first = cursor else { return }
             let reply = try admin.request("stripes") { () throws(FileError) in
@@ -49,7 +49,7 @@ struct StripeFindings {
     init(_ first: CodingFacts, _ admin: Admin, repairSeconds: Int?) throws(MartletError) {
         var facts = try admin.coding()
         for _ in 0..<(repairSeconds ?? 0)
-        where facts.degraded.contains(where: { !$0.isUndecodable }) {
+        where facts.degraded.contains(where: { !$0.isUndecodable() }) {
             sleep(1)
             facts = try admin.coding()
         }
@@ -64,8 +64,8 @@ struct StripeFindings {
 
     /// The addition to the last line of the report.
     var summary: String {
-        (isClean ? "" : "; \(facts.degradedCount) groups lack shards")
-            + (files.count == 0 ? "" : "; \(files.count) files have stripes that cannot be decoded")
+        (isClean ? "" : "; shards are missing in \(counted(facts.degradedCount, "group"))")
+            + (files.count == 0 ? "" : "; \(counted(files.count, "file")) cannot be read in full")
     }
 
     func json(_ overview: CellOverview) -> JSON {
@@ -85,17 +85,51 @@ extension CellOverview {
         }
     }
 
+    /// The texts of COPIES_MISPLACED, for each of its causes that is present.
+    func misplacements(of sets: [SetID]) -> [(cause: String, next: String)] {
+        func names(_ ids: [SetID]) -> String { abridged(ids.map { "set \($0)" }) }
+        var found: [(cause: String, next: String)] = []
+        let shared = sets.filter { !coding.crowded.contains($0) && !coding.foreign.contains($0) }
+        if !shared.isEmpty {
+            let cause = "share a server, host or rack although another one is available"
+            found.append(("replicas of \(names(shared)) \(cause)", "martlet fsck --repair"))
+        }
+        if let first = coding.crowded.first {
+            let cause = "lie on a host that has more than its share of their stripes"
+            let next =
+                "the leader moves the shards when another host has a disk with room, and no "
+                + "server is in maintenance; martlet explain \(first)"
+            found.append(("the shards of \(names(coding.crowded)) \(cause)", next))
+        }
+        if let first = coding.foreign.first {
+            let disks = (set(first)?.configuration.members ?? []).map {
+                "\(name(of: $0)) (\(medium(of: $0)))"
+            }
+            let cause =
+                "\(names(coding.foreign)): data is on another medium than its volume asks for"
+                + (disks.isEmpty ? "" : "; set \(first) is on \(disks.joined(separator: ", "))")
+            let next =
+                "the leader moves the data when its medium has a disk with room on a suitable "
+                + "host: start or add such a disk, or correct the media (martlet chunkserver list)"
+            found.append((cause, next))
+        }
+        return found
+    }
+
     func stripeFaults(_ code: HealthFinding.Code) -> [HealthFault] {
         switch code {
         case .shardsMissing:
             guard let worst = unplannedGroups.first else { return [] }
-            let disks = unplannedGroups.flatMap(\.unsound).map { name(of: $0.disk) }
+            let disks = unplannedGroups.flatMap(\.unsound).filter { !$0.isGivenUp }.map {
+                name(of: $0.disk)
+            }
             return [
                 HealthFault(
                     subjects: disks + unplannedGroups.map { "group \($0.id)" },
                     text:
-                        "\(coding.degradedCount) groups lack \(Amounts.human(coding.rebuildBytes)) "
-                        + "of shards; group \(worst.id) (\(worst.code)) \(state(of: worst))")
+                        "\(Amounts.human(coding.rebuildBytes)) of shards are missing in "
+                        + "\(counted(coding.degradedCount, "group")); group \(worst.id) "
+                        + "(\(worst.code)) \(state(of: worst))")
             ]
         case .codingBlocked:
             return coding.blocked.map { blocked in

@@ -18,6 +18,8 @@ package struct VerifyReport: Report {
         /// Empty if the problem concerns all replicas.
         var disk: String
         var what: String
+        /// `set` is a group.
+        var isCoded = false
     }
 
     private typealias File = (attributes: Attributes, path: String)
@@ -158,7 +160,7 @@ package struct VerifyReport: Report {
             }
             return Problem(
                 path: path, offset: block.offset, set: block.set,
-                disk: overview.name(of: copy.disk), what: what)
+                disk: overview.name(of: copy.disk), what: what, isCoded: block.isCoded)
         }
     }
 
@@ -176,9 +178,11 @@ package struct VerifyReport: Report {
         var disks: Set<String> = []
         let examples = problems.filter { disks.insert($0.disk).inserted }
         let blocks = Set(problems.map(\.offset)).count
-        return "\(show(first.path)): \(blocks) \(blocks == 1 ? "block" : "blocks") from byte "
+        return "\(show(first.path)): \(counted(blocks, "block")) from byte "
             + "\(first.offset): "
-            + examples.prefix(4).map { "set \($0.set) on \($0.disk): \($0.what)" }.joined(
+            + examples.prefix(4).map {
+                "\($0.isCoded ? "group" : "set") \($0.set) on \($0.disk): \($0.what)"
+            }.joined(
                 separator: "; ")
             + (examples.count > 4 ? "; \(examples.count - 4) more disks" : "")
     }

@@ -162,7 +162,7 @@ extension CellOverview {
         }
         return SetListing(movable) { [view, hostMap] disk, column in
             (set(column.set)?.groups ?? []).allSatisfy { group in
-                ColumnSearch(group.code, in: view, hosts: hostMap).isSubstitute(
+                ColumnSearch(GroupClass(group.code), in: view, hosts: hostMap).isSubstitute(
                     disk, for: column.members[0],
                     beside: group.columns.filter { $0.set != column.set }.map(\.disk))
             }

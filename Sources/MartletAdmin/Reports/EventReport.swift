@@ -35,8 +35,7 @@ extension CellEvent {
         guard remark.isEmpty else {
             return withoutRemark.text(show) + ": " + String(name: remark.pathBytes).printable
         }
-        let sets = count == 1 ? "1 set" : "\(count) sets"
-        let groups = count == 1 ? "1 group" : "\(count) groups"
+        let (sets, groups) = (counted(count, "set"), counted(count, "group"))
         return switch kind {
         case .copiesLeft: "\(sets) dropped \(name), which was down or too slow"
         case .copiesMade: "\(sets) gained a replica on \(name)"
@@ -71,6 +70,9 @@ extension CellEvent {
         case .undrained: "the drain of \(name) was cancelled"
         case .removed: "\(name) was removed"
         case .diskForgotten: "disk \(subject) of \(name) was forgotten"
+        case .mediumSet:
+            "the medium of \(name) was set to "
+                + Medium.text(Medium(rawValue: UInt8(clamping: subject)))
         case .resting: "\(name) is in maintenance"
         case .restEnded: "the maintenance of \(name) ended"
         case .masterMaintenance: "master \(subject) is in maintenance"

@@ -118,7 +118,10 @@ package struct StatusReport: PlainReport {
             "leader": leader.map { $0.id.rawValue }, "configuration": status.configuration,
             "round": status.round, "chosen": status.chosen.rawValue,
             "applied": status.applied.rawValue, "masters": masters, "removed_masters": removed,
-            "chunkservers": overview.servers.map { Self.json($0, overview.strayBytes(on: $0)) },
+            "chunkservers": overview.servers.map {
+                Self.json($0, overview.strayBytes(on: $0))
+                    + JSON(["medium": overview.medium(of: $0)])
+            },
             "sets": JSON([
                 "total": sets.total, "healthy": sets.healthy, "waiting": sets.waiting,
                 "under_replicated": sets.underReplicated,

@@ -26,6 +26,7 @@ package struct ChunkServerReport: PlainReport {
     package var text: String {
         var rows = [
             ["CHUNK SERVER", "ID", "RACK", "STATE", "SETS", "USED", "CAPACITY", "USE", "TRASH"]
+                + ["MEDIUM"]
         ]
         for server in overview.servers {
             let used = server.total(\.used)
@@ -37,12 +38,12 @@ package struct ChunkServerReport: PlainReport {
                 "\(overview.setCount(on: server))",
                 Amounts.human(used), Amounts.human(capacity),
                 Amounts.decimal(percent, places: 1) + " %",
-                Amounts.human(overview.strayBytes(on: server)),
+                Amounts.human(overview.strayBytes(on: server)), overview.medium(of: server) ?? "-",
             ])
             for disk in server.lost {
                 rows.append([
                     server.name, "disk \(disk)", "-", "lost",
-                    "\(overview.setCount(on: disk))", "-", "-", "-", "-",
+                    "\(overview.setCount(on: disk))", "-", "-", "-", "-", "-",
                 ])
             }
         }
@@ -53,6 +54,7 @@ package struct ChunkServerReport: PlainReport {
         let servers = overview.servers.map { server in
             JSON([
                 "id": "\(server.id)", "name": server.name, "rack": server.rack,
+                "medium": overview.medium(of: server),
                 "state": state(server), "up": server.isUp, "draining": overview.isDraining(server),
                 "sets": overview.setCount(on: server),
                 "used": server.total(\.used),

@@ -21,7 +21,7 @@ package struct StopReport: JSONConvertible {
         self.servers = servers
         let disks = Set(servers.flatMap(\.disks).map(\.disk))
         let groups = overview.groups.filter { group in
-            group.stripes > 0 && group.spare(without: disks) < 0
+            group.isUndecodable(without: disks)
                 && group.columns.contains { disks.contains($0.disk) }
         }
         problems =

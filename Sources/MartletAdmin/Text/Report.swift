@@ -22,3 +22,8 @@ package func abridged(_ items: [String], to limit: Int = 4, separator: String = 
     items.prefix(limit).joined(separator: separator)
         + (items.count > limit ? " and \(items.count - limit) more" : "")
 }
+
+/// A number with its noun, such as "1 set" or "2 sets".
+func counted(_ count: some BinaryInteger, _ noun: String) -> String {
+    "\(count) \(noun)" + (count == 1 ? "" : "s")
+}

@@ -21,16 +21,19 @@ package struct VolumeReport: Report {
 
     package func text(_ show: NameStyle) -> String {
         guard !volumes.isEmpty else { return "no volumes" }
-        let hasCodes = coding.values.contains { $0.code != nil || $0.codedBytes > 0 }
+        let hasCodes = coding.values.contains { $0.effective.ownCode != nil || $0.codedBytes > 0 }
+        let hasMedia = coding.values.contains { $0.effective.medium != nil }
         var head = [
             "VOLUME", "USED", "FILES", "GOAL", "SNAPSHOTS", "SCHEDULE", "DELETED", "KEPT",
             "METADATA", "STATE",
         ]
         if hasCodes { head.insert(contentsOf: ["CODE", "CODED"], at: 4) }
+        if hasMedia { head.insert("MEDIA", at: 4) }
         let rows = volumes.map { volume in
             let own = coding[volume.volume.id]
             var row = [show(volume.path.name)] + volume.columns + [volume.stateText(own)]
             if hasCodes { row.insert(contentsOf: own?.columns ?? ["-", "-"], at: 4) }
+            if hasMedia { row.insert(Medium.text(own?.effective.medium), at: 4) }
             return row
         }
         return table([head] + rows)
@@ -43,8 +46,12 @@ package struct VolumeReport: Report {
 
 extension VolumeCodingStatus {
     fileprivate var columns: [String] {
-        [
-            code.map { "\($0) after \(Amounts.duration(UInt64(coldAfterSeconds)))" } ?? "-",
+        let (medium, delay) = (
+            effective.coldMedium.map { " on \($0)" } ?? "",
+            Amounts.duration(UInt64(effective.coldAfter))
+        )
+        return [
+            effective.ownCode.map { "\($0)\(medium) after \(delay)" } ?? "-",
             Amounts.human(codedBytes),
         ]
     }
@@ -101,6 +108,7 @@ extension VolumeStatus {
     }
 
     fileprivate func json(_ coding: VolumeCodingStatus?) -> JSON {
+        let options = coding?.effective ?? CodingOptions()
         let mirror = volume.mirror.map { mirror in
             JSON([
                 "receiving": mirror.receiver != .none,
@@ -122,10 +130,10 @@ extension VolumeStatus {
             "snapshot_metadata_bytes": metadata.history, "deleted_metadata_bytes": metadata.deleted,
         ])
             + JSON([
-                "code": coding?.code?.description, "coded_bytes": coding?.codedBytes ?? 0,
+                "code": options.ownCode?.description, "coded_bytes": coding?.codedBytes ?? 0,
                 "own_code": coding?.options.code.map { $0?.description ?? "none" },
-                "cold_after_seconds": coding?.coldAfterSeconds
-                    ?? CodingOptions.defaultColdAfterSeconds,
+                "cold_after_seconds": options.coldAfter, "media": Medium.text(options.medium),
+                "cold_media": Medium.text(options.coldMedium),
             ])
     }
 }

@@ -1,4 +1,4 @@
-// The progress of a volume towards its goal and its code, for `martlet volume wait`.
+// The progress of a volume towards its goal, code and media, for `martlet volume wait`.
 
 import Base
 package import MartletKit
@@ -36,7 +36,7 @@ package struct VolumeWait {
         } else {
             phase = .moving
             blocker =
-                report?.volumes.first?.obstacle.map { "an open group: " + $0.text }
+                report?.volumes.first?.obstacle.map { "disks: " + $0.text }
                 ?? (status.movingBytes == nil ? "the leader's count" : "the chunk servers")
         }
         // The last unit is the deletion of the old copies.

@@ -101,6 +101,12 @@ extension Leader {
         {
             return .park(conflict)
         }
+        if case .allocate(let file, _, _) = queued.change, context.metadata.tree.hasVolumes,
+            supervisor.cluster.refusesChunks(of: context.metadata.tree.setClass(of: file)),
+            !queued.isSettled(context)
+        {
+            return .refuse(.failed(.noSpace))
+        }
         let hold = volumes.check(queued, sessions, sharing.files, context)
         guard case .park(let conflict)? = hold, case .barrier = conflict else { return hold }
         // The barrier need not wait if no client is writing to the volume.
@@ -150,8 +156,8 @@ extension Leader {
             session, number: message.number, firstIncomplete: message.firstIncomplete, change)
     }
 
-    /// Chooses a replica set for a new chunk. The set has the replication goal of the inode's
-    /// volume. Primaries that the client cannot reach are avoided.
+    /// Chooses a replica set for a new chunk. The set has the class of the inode's volume.
+    /// Primaries that the client cannot reach are avoided.
     private mutating func chooseSet(
         _ inode: InodeID, near neighbour: SetID? = nil, _ session: SessionID,
         _ context: inout MasterContext
@@ -159,7 +165,7 @@ extension Leader {
         -> SetID?
     {
         supervisor.chooseSet(
-            fixed: context.metadata.tree.goal(of: inode),
+            of: context.metadata.tree.setClass(of: inode),
             avoiding: sessions.reports.unreachable(from: session), near: neighbour, &context)
     }
 

@@ -259,6 +259,14 @@ package struct CellReport {
             ("healthy", sets.healthy), ("waiting", sets.waiting),
             ("under_replicated", sets.underReplicated),
         ]
+        for medium in Medium.allCases {
+            let (capacity, free) = servers.space(on: medium, context)
+            let label = MeasureLabel("medium", "\(medium)")
+            all += [
+                Measure(.mediumCapacity, capacity, label),
+                Measure(.mediumUsed, capacity - free, label),
+            ]
+        }
         all += states.map { Measure(.sets, $0.1, MeasureLabel("state", $0.0)) }
         all += [
             Measure(.files, counts.files), Measure(.directories, counts.directories),

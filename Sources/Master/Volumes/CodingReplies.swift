@@ -1,4 +1,4 @@
-// The leader's reports on the erasure coding of volumes.
+// The leader's reports on the erasure coding and the media of volumes.
 
 import Base
 import FileTree
@@ -18,25 +18,33 @@ struct CodingReplies {
     /// Omits the volumes that a client key does not manage.
     func report(on volumes: [VolumeID], for key: ClientKey?) -> CodingReport {
         let hosts = context.metadata.hostsForNewCode
+        var media = hosts.map.diskCounts.map { _ in [Medium]() }
+        for disk in context.metadata.cluster.diskRecords {
+            if let host = hosts.map.host(of: disk.server) { media[host].append(disk.medium) }
+        }
         let visible = volumes.filter { id in key.map { tree.isManaged(id, by: $0) } ?? true }
         return CodingReport(
-            isEnabled: tree.hasCodes, hosts: hosts.disks.map(UInt32.init),
+            isEnabled: tree.hasCodes, hosts: media,
             countsServers: hosts.areServers, cellGoal: UInt8(context.goal.members),
             deletions: deletions,
             volumes: visible.compactMap { tree.volumes[$0] }.map { volume in
                 VolumeCodingStatus(
                     volume: volume.id, options: volume.coding,
-                    code: tree.volumes.code(of: volume.id),
-                    coldAfterSeconds: tree.volumes.coldAfterSeconds(in: volume.id),
-                    codedBytes: tree.codedBytes(in: volume.id), obstacle: obstacle(in: volume.id))
+                    effective: tree.volumes.coding(of: volume.id),
+                    codedBytes: tree.codedBytes(in: volume.id),
+                    obstacle: codingObstacle(in: volume.id) ?? mediumObstacle(in: volume.id))
             })
     }
 
     var facts: CodingFacts {
         var facts = supervisor.groups.facts(supervisor.cluster, context)
+        let map = context.metadata.cluster
+        facts.hardDisks = Set(map.diskRecords.filter { $0.medium == .hdd }.map(\.id))
+        facts.separatesMedia = map.separatesMedia
+        facts.foreign = supervisor.foreignSets(limit: CodingFacts.limit)
         guard facts.isEnabled else { return facts }
         for volume in tree.volumes.all where facts.blocked.count < CodingFacts.limit {
-            guard let obstacle = obstacle(in: volume.id),
+            guard let obstacle = codingObstacle(in: volume.id),
                 let code = tree.volumes.code(of: volume.id)
             else { continue }
             facts.blocked.append(
@@ -46,9 +54,16 @@ struct CodingReplies {
         return facts
     }
 
-    private func obstacle(in volume: VolumeID) -> CodingObstacle? {
+    private func mediumObstacle(in volume: VolumeID) -> CodingObstacle? {
+        let (kind, cluster) = (tree.volumes.setClass(of: volume), supervisor.cluster)
+        guard kind.medium != nil else { return nil }
+        return cluster.isFull(kind) || jobs.isMoving(volume) && cluster.isCrowded(kind)
+            ? .full : nil
+    }
+
+    private func codingObstacle(in volume: VolumeID) -> CodingObstacle? {
         guard jobs.isMoving(volume) else { return nil }
-        return tree.volumes.code(of: volume).flatMap(supervisor.groups.obstacle)
+        return tree.volumes.coding(of: volume).groupClass.flatMap(supervisor.groups.obstacle)
     }
 
     private var deletions: DeletionProgress {

@@ -41,7 +41,13 @@ struct VolumeReport {
             return .volume(.sourceSettings(metadata.tree.volumes.sourceSettings(of: volume)))
         case .space(let inode):
             let volume = (try? metadata.tree.attributes(of: inode))?.volume ?? .none
-            guard let cell = servers.statistics(context) else { return .outcome(.retry) }
+            // Other disks stand in for a medium that has none (E18).
+            let medium = metadata.tree.volumes.setClass(of: volume).medium.flatMap {
+                servers.space(on: $0, context).capacity > 0 ? $0 : nil
+            }
+            guard let cell = servers.statistics(on: medium, context) else {
+                return .outcome(.retry)
+            }
             return .volume(.space(space(in: volume, of: cell)))
         case .listings(let directories, let cookie, let isWalk)
         where directories.count <= VolumeQuery.page:
@@ -82,7 +88,7 @@ struct VolumeReport {
         case .spaceWait: return .spaceWait(seconds: tree.deleted.spaceWait(at: date))
         case .shortfalls(let first):
             let page = tree.goalShortfalls(from: first, cellGoal: context.goal) {
-                [cluster = metadata.cluster] in cluster.set($0)?.configuration.goal ?? 0
+                [cluster = metadata.cluster] in cluster.setClass(of: $0).goal
             }
             return .shortfalls(page.files, next: page.next)
         case .volumes(let last), .volumeDetails(let last):

@@ -32,8 +32,12 @@ extension LayerJobs {
         let found = take(inspector, now: context.now) {
             context.metadata.tree.stripes[$0] == nil
                 ? cluster.configuration(ofServing: $0) != nil : groups.isReadable($0)
-        } hasGroup: {
-            groups.chooseGroup($0, length: $1, random: &random, cluster, context) != nil
+        } hasRoom: { target in
+            switch target {
+            case .groups(let kind, let length):
+                groups.chooseGroup(kind, length: length, random: &random, cluster, context) != nil
+            case .sets(let kind): !cluster.isCrowded(kind)
+            }
         }
         return .jobs(found.jobs, isSweeping: found.hasMore)
     }
@@ -42,7 +46,7 @@ extension LayerJobs {
 extension ChainInspector {
     @inline(never) fileprivate init(_ context: MasterContext) {
         self.init(context.metadata.tree, cellGoal: context.goal) {
-            [cluster = context.metadata.cluster] in cluster.set($0)?.configuration.goal ?? 0
+            [cluster = context.metadata.cluster] in cluster.setClass(of: $0)
         }
     }
 }
@@ -51,11 +55,11 @@ extension Supervisor {
     /// The group for an encoding of the layer; none if it needs no encoding, or no group has room.
     @inline(never) func chooseGroup(for id: ChunkID, _ context: inout MasterContext) -> SetID {
         guard let layer = context.metadata.tree.frozenLayer(id),
-            let code = ChainInspector(context).wantedCode(of: id)
+            let wanted = ChainInspector(context).wantedClass(of: id)
         else { return .none }
         var random = context.random
         defer { context.random = random }
         return groups.chooseGroup(
-            code, length: layer.bounds.length, random: &random, cluster, context) ?? .none
+            wanted, length: layer.bounds.length, random: &random, cluster, context) ?? .none
     }
 }

@@ -88,6 +88,7 @@ package struct CheckpointDecoder: Sendable {
         case .reply: try state.sessions.readReply(&reader, of: session)
         case .server: try state.cluster.readServer(&reader)
         case .disk: try state.cluster.readDisk(&reader)
+        case .diskMedium: try state.cluster.readMedium(&reader)
         case .set: try state.cluster.readSet(&reader)
         case .operations:
             try state.cluster.readServerLists(&reader)

@@ -79,6 +79,8 @@ package struct CheckpointEncoder: Sendable {
         case .session, .reply: encodeSession()
         case .server: writer.walk(state.cluster.servers) { $1.encode(into: &$0) }
         case .disk: writer.walk(state.cluster.disks) { $1.encode(into: &$0) }
+        case .diskMedium:
+            writer.walk(state.cluster.disks, where: \.hasMediumItem) { $1.encodeMedium(into: &$0) }
         case .set:
             let sets = state.cluster.setTable
             writer.walk(sets.packed) { sets.unpack($1).encode(into: &$0) }

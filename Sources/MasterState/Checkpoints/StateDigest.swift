@@ -47,6 +47,7 @@ extension MasterState {
         if tree.calendar != CellCalendar() { sum.add(tree.calendar.encode) }
         for disk in restore.absent { sum.add { $0.write(disk.key) } }
         if !elections.isEmpty { sum.add(elections.encode) }
+        for disk in cluster.disks where disk.hasMediumItem { sum.add(disk.encodeMedium) }
         return sum.finish()
     }
 }

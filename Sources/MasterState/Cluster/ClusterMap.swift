@@ -31,6 +31,8 @@ package struct ClusterMap: Sendable {
     package var diskCount: Int { disks.count }
     package var setCount: Int { setTable.count }
     package var losses: Int { setTable.losses }
+    /// Whether some set asks for a medium. Until then, the media of the disks make no difference.
+    package var separatesMedia: Bool { setTable.mediumCount > 0 }
     /// The highest number of members or of required members of any set; 0 without sets.
     package var widestSet: Int { setTable.widest }
 
@@ -54,6 +56,8 @@ package struct ClusterMap: Sendable {
     package func disk(_ id: DiskID) -> DiskRecord? { disks[id] }
 
     package func set(_ id: SetID) -> SetRecord? { setTable[id] }
+
+    package func setClass(of id: SetID) -> SetClass { setTable.setClass(of: id) ?? .cell }
 
     /// What an operator has given up of a set.
     package func loss(of id: SetID) -> SetLoss? {
@@ -172,8 +176,11 @@ package struct ClusterMap: Sendable {
         } else if isStarted {
             note(.serverStarted, of: server.id, &events)
         }
-        for disk in reported {
-            if let old = disks[disk.id] { disksByServer.remove(old.indexEntry) }
+        for var disk in reported {
+            if let old = disks[disk.id] {
+                disksByServer.remove(old.indexEntry)
+                (disk.medium, disk.isMediumFixed) = (old.medium, old.isMediumFixed)
+            }
             disks.insert(disk)
             disksByServer.insert(disk.indexEntry)
         }
@@ -186,6 +193,16 @@ package struct ClusterMap: Sendable {
         guard let known = disks[disk.id] else { return true }
         return disk.incarnation.follows(known.incarnation)
             || disk.incarnation == known.incarnation && disk.server == known.server
+    }
+
+    mutating func setMedium(
+        of id: DiskID, to medium: Medium, isDetected: Bool, _ events: inout EventLog
+    ) throws(Refusal) {
+        guard let old = disks[id] else { throw Refusal(.unknownServer, id.rawValue) }
+        if isDetected, old.isMediumFixed { return }
+        disks.update(id) { ($0.medium, $0.isMediumFixed) = (medium, !isDetected) }
+        guard !isDetected, old.medium != medium else { return }
+        events.note(.mediumSet, UInt64(medium.rawValue), servers[old.server]?.name ?? "")
     }
 
     mutating func drain(_ server: ServerID, _ isDraining: Bool, _ events: inout EventLog)
@@ -232,20 +249,21 @@ package struct ClusterMap: Sendable {
     // MARK: Replica sets
 
     mutating func createSet(
-        _ members: [DiskID], _ primary: DiskID, _ minMembers: UInt8, goal: UInt8
+        _ members: [DiskID], _ primary: DiskID, _ minMembers: UInt8, of setClass: SetClass
     ) -> Outcome {
-        guard isMemberList(members), members.contains(primary), goal <= Limits.volumeGoal else {
+        guard isMemberList(members), members.contains(primary), setClass.goal <= Limits.volumeGoal
+        else {
             return .conflict
         }
         var configuration = SetConfiguration(
             set: takeSetID(), epoch: Epoch.none.next, primary: primary,
             members: members, minMembers: minMembers)
-        configuration.goal = goal
+        configuration.goal = setClass.goal
         setTable.put(
             SetRecord(
                 configuration: configuration,
                 incarnations: members.compactMap { disks[$0]?.incarnation }, isFull: false,
-                chunks: 0))
+                chunks: 0, medium: setClass.medium))
         return .set(configuration)
     }
 
@@ -254,12 +272,20 @@ package struct ClusterMap: Sendable {
         return SetID(rawValue: lastSet)
     }
 
-    mutating func createColumn(on disk: DiskID) -> SetID {
-        guard case .set(let new) = createSet([disk], disk, 1, goal: 1), var record = set(new.set)
+    mutating func createColumn(on disk: DiskID, for medium: Medium?) -> SetID {
+        let setClass = SetClass(goal: 1, medium: medium)
+        guard case .set(let new) = createSet([disk], disk, 1, of: setClass),
+            var record = set(new.set)
         else { preconditionFailure("the disk of a column is registered") }
         (record.isFull, record.isColumn) = (true, true)
         setTable.put(record)
         return new.set
+    }
+
+    mutating func clearMedium(of id: SetID) {
+        guard var record = setTable[id] else { return }
+        record.medium = nil
+        setTable.put(record)
     }
 
     mutating func removeSet(_ id: SetID) { setTable.remove(id) }
@@ -381,11 +407,11 @@ package struct ClusterMap: Sendable {
 
     /// Whether a set exists and can take `count` more chunks. `isFull` only advises the leader,
     /// which chose the set earlier. A journal's choice stands even if the set has filled since.
-    /// The leader's choice must have the file's fixed `goal`, which may have changed since (V12).
-    func accepts(_ count: Int, in set: SetID, goal: UInt8, isReplay: Bool) -> Bool {
+    /// The leader's choice must have the file's class, which may have changed since (V12).
+    func accepts(_ count: Int, in set: SetID, of setClass: SetClass, isReplay: Bool) -> Bool {
         if isReplay { return setTable.isColumn(set) == false }
         guard set != SetID(rawValue: 0) else { return false }
-        return setTable.accepts(count, in: set, goal: goal)
+        return setTable.accepts(count, in: set, of: setClass)
     }
     mutating func addChunk(to set: SetID) { setTable.addChunks(1, to: set) }
     mutating func removeChunks(_ count: Int, from set: SetID) {
@@ -411,15 +437,24 @@ package struct ClusterMap: Sendable {
         guard disks.append(disk) else { throw .invalid(field: "order of disks", value: 0) }
         disksByServer.insert(disk.indexEntry)
     }
+    mutating func readMedium(_ reader: inout ByteReader) throws(DecodeError) {
+        let (id, medium, isFixed): (DiskID, Medium, Bool) = try (
+            reader.get(), reader.get(), reader.get()
+        )
+        guard disks.update(id, { ($0.medium, $0.isMediumFixed) = (medium, isFixed) }) != nil else {
+            throw .invalid(field: "disk of a medium", value: id.rawValue)
+        }
+    }
     mutating func readSet(_ reader: inout ByteReader) throws(DecodeError) {
         let configuration = try SetConfiguration(from: &reader)
         let incarnations: [Incarnation] = try reader.get(atMost: Limits.members)
         let flags = try reader.read(UInt8.self)
-        guard flags < 16 else { throw .invalid(field: "flags of a set", value: UInt64(flags)) }
+        guard flags < 48 else { throw .invalid(field: "flags of a set", value: UInt64(flags)) }
         var record = SetRecord(
             configuration: configuration, incarnations: incarnations, isFull: flags & 1 != 0,
             chunks: try reader.read(), number: try reader.read(), isNumberWaived: flags & 2 != 0,
-            lacksWrites: flags & 4 != 0, isColumn: flags & 8 != 0)
+            lacksWrites: flags & 4 != 0, isColumn: flags & 8 != 0,
+            medium: Medium(rawValue: flags >> 4))
         record.memberLeft = try reader.readTimestamp()
         let isAscending = setTable.packed.last.map { $0.key < record.key } ?? true
         guard record.key.rawValue <= lastSet, isAscending else {

@@ -26,6 +26,10 @@ package struct DiskRecord: Hashable, Sendable, Keyed {
     package var incarnation: Incarnation
     /// In bytes.
     package var capacity: UInt64
+    /// Log format 5 added these two. The record's own encoding omits them.
+    package var medium = Medium.ssd
+    /// An operator has set the medium, so the server's report no longer counts.
+    package var isMediumFixed = false
 
     package init(id: DiskID, server: ServerID, incarnation: Incarnation, capacity: UInt64) {
         self.id = id
@@ -34,6 +38,9 @@ package struct DiskRecord: Hashable, Sendable, Keyed {
         self.capacity = capacity
     }
     package var key: DiskID { id }
+
+    var hasMediumItem: Bool { medium != .ssd || isMediumFixed }
+    func encodeMedium(into writer: inout ByteWriter) { writer.put(id, medium, isMediumFixed) }
 }
 
 package struct SetRecord: Hashable, Sendable, Keyed {
@@ -52,16 +59,19 @@ package struct SetRecord: Hashable, Sendable, Keyed {
     package var lacksWrites = false
     /// The set stores shards. It has the goal 1, and is always closed.
     package var isColumn = false
+    /// The medium that its members should have; nil allows any.
+    package var medium: Medium?
     /// When a member last left without a replacement, or zero. Its replica may be needed (C14).
     package var memberLeft = Timestamp.zero
 
     package var key: SetID { configuration.set }
+    package var setClass: SetClass { SetClass(goal: configuration.goal, medium: medium) }
 
     func encode(into writer: inout ByteWriter) {
         configuration.encode(into: &writer)
         writer.writeList(incarnations) { $0.write($1) }
         let flags = [isColumn, lacksWrites, isNumberWaived, isFull]
-        writer.write(flags.reduce(0 as UInt8) { $0 << 1 | ($1 ? 1 : 0) })
+        writer.write(flags.reduce(medium?.rawValue ?? 0) { $0 << 1 | ($1 ? 1 : 0) })
         writer.write(chunks)
         writer.write(number)
         writer.write(memberLeft)

@@ -42,7 +42,8 @@ struct SetRecords: Sendable {
         fileprivate let memberLeft: Timestamp
         fileprivate let trashGeneration: UInt32
         fileprivate var chunks: UInt32
-        fileprivate let primaryIndex: UInt8
+        /// The index of the primary in the lower half, and the medium or 0 in the upper half.
+        fileprivate let places: UInt8
         /// `minMembers` in the lower half, and the fixed goal in the upper half.
         fileprivate let sizes: UInt8
         fileprivate let acceptsLoss: Bool
@@ -52,7 +53,8 @@ struct SetRecords: Sendable {
         fileprivate var isFull: Bool
         fileprivate let isColumn: Bool
 
-        fileprivate var primary: DiskID { members[Int(primaryIndex)] }
+        fileprivate var primary: DiskID { members[Int(places & 0x0F)] }
+        fileprivate var medium: Medium? { Medium(rawValue: places >> 4) }
         fileprivate var minMembers: UInt8 { sizes & 0x0F }
         fileprivate var goal: UInt8 { sizes >> 4 }
         /// A set with a fixed goal says nothing about the cell's goal.
@@ -85,6 +87,8 @@ struct SetRecords: Sendable {
 
     /// Rises whenever a set loses data. Masters agree only on whether it is zero.
     var losses = 0
+    /// The number of sets that have a medium.
+    private(set) var mediumCount = 0
     private(set) var packed = OrderedTable<Packed>()
     private var copysets = OrderedTable<Copyset>()
     private var copysetsByDisk: [DiskID: [[DiskID]]] = [:]
@@ -108,10 +112,14 @@ struct SetRecords: Sendable {
     func contains(_ id: SetID) -> Bool { packed.contains(id) }
     func isColumn(_ id: SetID) -> Bool? { packed[id]?.isColumn }
     subscript(id: SetID) -> SetRecord? { if let set = packed[id] { unpack(set) } else { nil } }
-    /// Whether a set with this goal can take `count` more chunks.
-    func accepts(_ count: Int, in id: SetID, goal: UInt8) -> Bool {
+    func setClass(of id: SetID) -> SetClass? {
+        packed[id].map { SetClass(goal: $0.goal, medium: $0.medium) }
+    }
+    /// Whether a set has this class, and can take `count` more chunks.
+    func accepts(_ count: Int, in id: SetID, of wanted: SetClass) -> Bool {
         guard let set = packed[id] else { return false }
-        return set.goal == goal && !set.isLost && !set.isColumn
+        return set.goal == wanted.goal && set.medium == wanted.medium && !set.isLost
+            && !set.isColumn
             && Int(set.chunks) + count <= Limits.setChunks
     }
 
@@ -125,7 +133,7 @@ struct SetRecords: Sendable {
         return SetRecord(
             configuration: configuration, incarnations: set.incarnations, isFull: set.isFull,
             chunks: set.chunks, number: set.number, isNumberWaived: set.isNumberWaived,
-            lacksWrites: set.lacksWrites, isColumn: set.isColumn,
+            lacksWrites: set.lacksWrites, isColumn: set.isColumn, medium: set.medium,
             memberLeft: set.trashGeneration == trashGeneration ? set.memberLeft : .zero)
     }
 
@@ -151,7 +159,7 @@ struct SetRecords: Sendable {
             for disk in configuration.members { countsByDisk[disk, default: 0] += 1 }
         }
         if let old {
-            widths[old.width] -= 1
+            count(old, -1)
             if old.members != configuration.members { leaveCopyset(old) }
             if withOrders.remove(IndexEntry(owner: old.primary, item: id)) != nil {
                 withOrders.insert(IndexEntry(owner: configuration.primary, item: id))
@@ -162,21 +170,26 @@ struct SetRecords: Sendable {
             key: id, epoch: configuration.epoch, members: shared.members,
             incarnations: shared.incarnations, number: record.number, memberLeft: record.memberLeft,
             trashGeneration: trashGeneration, chunks: record.chunks,
-            primaryIndex: UInt8(primaryIndex),
+            places: UInt8(primaryIndex) | (record.medium?.rawValue ?? 0) << 4,
             sizes: configuration.minMembers & 0x0F | configuration.goal << 4,
             acceptsLoss: configuration.acceptsLoss, isLost: configuration.isLost,
             lacksWrites: record.lacksWrites, isNumberWaived: record.isNumberWaived,
             isFull: record.isFull, isColumn: record.isColumn)
         packed.insert(new)
         if new.isLost && old?.isLost != true || new.lacksWrites && old == nil { losses += 1 }
-        widths[new.width] += 1
+        count(new, 1)
         index(id, isFull: record.isFull)
+    }
+
+    private mutating func count(_ set: Packed, _ step: Int) {
+        widths[set.width] += step
+        if set.medium != nil { mediumCount += step }
     }
 
     mutating func remove(_ id: SetID) {
         setHasOrders(id, false)
         guard let old = packed.remove(id) else { return }
-        widths[old.width] -= 1
+        count(old, -1)
         open.remove(id)
         leaveCopyset(old)
     }

@@ -18,11 +18,13 @@ extension MasterState {
     }
 
     /// The hosts that a code would have if it were set now.
-    package var hostsForNewCode: (disks: [Int], areServers: Bool) {
+    package var hostsForNewCode: (map: HostMap, areServers: Bool) {
         let isOneMachine = hosts(countsServers: false).diskCounts.count <= 1
-        return (
-            hosts(countsServers: isOneMachine, without: cluster.draining).diskCounts, isOneMachine
-        )
+        return (hosts(countsServers: isOneMachine, without: cluster.draining), isOneMachine)
+    }
+
+    package func groupClass(of group: StripeGroup) -> GroupClass {
+        GroupClass(group.code, on: cluster.setClass(of: group.columns[0]).medium)
     }
 
     /// The code that the options would give a volume, unless the volume names it already.
@@ -32,7 +34,7 @@ extension MasterState {
 
     package func refusal(of options: CodingOptions, for volume: VolumeID) -> Refusal? {
         guard let code = newCode(in: options, of: volume),
-            code.mostShards(onOneOf: hostsForNewCode.disks) == nil
+            code.mostShards(onOneOf: hostsForNewCode.map.diskCounts) == nil
         else { return nil }
         return Refusal(.codeDoesNotFit, UInt64(code.rawValue))
     }
@@ -76,12 +78,12 @@ extension MasterState {
     // MARK: Commands
 
     /// `targets` has the disk of each new column, and nil where the old group's column stays.
-    mutating func createGroup(_ code: ErasureCode, on targets: [DiskID?], replacing id: SetID?)
+    mutating func createGroup(_ kind: GroupClass, on targets: [DiskID?], replacing id: SetID?)
         -> Outcome
     {
-        let old = id.flatMap { tree.stripes[$0] }
+        let (old, code) = (id.flatMap { tree.stripes[$0] }, kind.code)
         guard tree.hasCodes, targets.count == code.width,
-            id == nil || old?.takesStripes == true && old?.code == code
+            id == nil || old?.takesStripes == true && old.map(groupClass) == kind
         else { return .conflict }
         let kept = targets.indices.compactMap { targets[$0] == nil ? old?.columns[$0] : nil }
         let new = targets.compactMap(\.self)
@@ -89,7 +91,9 @@ extension MasterState {
             admits(new, beside: disks(of: kept), code)
         else { return .conflict }
         var rest = kept[...]
-        let columns = targets.map { $0.map { cluster.createColumn(on: $0) } ?? rest.removeFirst() }
+        let columns = targets.map { target in
+            target.map { cluster.createColumn(on: $0, for: kind.medium) } ?? rest.removeFirst()
+        }
         tree.addGroup(
             StripeGroup(cluster.takeSetID(), code: code, columns: columns), replacing: id)
         for column in old?.columns ?? [] where !kept.contains(column) {

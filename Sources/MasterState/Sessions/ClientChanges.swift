@@ -67,8 +67,8 @@ extension MasterState {
         case .journal(let entries): return replay(entries, by: session)
         case .create(var creation) where creation.kind == .file:
             guard let set = creation.set else { break }
-            let goal = tree.goal(of: creation.parent)
-            guard cluster.accepts(1, in: set, goal: goal, isReplay: context.isReplay) else {
+            let wanted = tree.setClass(of: creation.parent)
+            guard cluster.accepts(1, in: set, of: wanted, isReplay: context.isReplay) else {
                 creation.set = nil
                 return try tree.perform(.create(creation), by: session, context)
             }
@@ -77,9 +77,9 @@ extension MasterState {
             return outcome
         case .allocate(let inode, let first, let sets):
             let missing = try tree.missingChunks(of: inode, first: first, count: sets.count)
-            let goal = tree.goal(of: inode)
+            let wanted = tree.setClass(of: inode)
             let accepted = missing.filter {
-                cluster.accepts(missing.count, in: sets[$0], goal: goal, isReplay: context.isReplay)
+                cluster.accepts(missing.count, in: sets[$0], of: wanted, isReplay: context.isReplay)
             }
             guard accepted.count == missing.count || context.isReplay else { return .retry }
             for offset in accepted { cluster.addChunk(to: sets[offset]) }

@@ -9,6 +9,25 @@ package struct FailureDomains: Sendable {
         let isUp: Bool
         /// The numbers of its server process, host and rack; 0 if the name is unknown.
         let domains: SIMD3<UInt32>
+        /// Nil unless the cell separates its media.
+        let medium: Medium?
+    }
+    /// A domain that has a usable disk of a medium.
+    private struct Spare: Hashable, Sendable {
+        let level: Int
+        let domain: UInt32
+        let medium: Medium?
+
+        init(_ place: Place, _ level: Int) {
+            (self.level, domain) = (level, place.domains[level])
+            medium = level > FailureDomains.host ? place.medium : nil
+        }
+
+        /// Another rack is no reason to leave a medium (E18).
+        func isFree(of homes: [Place]) -> Bool {
+            domain != 0 && !homes.contains { $0.domains[level] == domain }
+                && (medium == nil || homes.contains { $0.medium == medium })
+        }
     }
     private static let levels = 0..<3
     private static let (process, host) = (0, 1)
@@ -19,11 +38,11 @@ package struct FailureDomains: Sendable {
     /// The disks that accept replicas, in ascending order.
     private var usable: [Place] = []
     /// For each level, the domains of those disks.
-    private var usableDomains: [[UInt32]] = [[], [], []]
+    private var usableDomains: [[Spare]] = [[], [], []]
 
     package init(_ view: ClusterView) {
         var numbers: [String: UInt32] = ["": 0]
-        var seen: Set<SIMD2<UInt32>> = []
+        var seen: Set<Spare> = []
         for disk in view.disks {
             guard let server = view.server(disk.server) else { continue }
             var domains = SIMD3<UInt32>()
@@ -31,13 +50,15 @@ package struct FailureDomains: Sendable {
                 domains[level] = numbers[name] ?? UInt32(names.count)
                 if numbers.updateValue(domains[level], forKey: name) == nil { names.append(name) }
             }
-            let place = Place(disk: disk.id, isUp: server.isUp, domains: domains)
+            let place = Place(
+                disk: disk.id, isUp: server.isUp, domains: domains,
+                medium: view.separatesMedia ? disk.medium : nil)
             places[disk.id] = place
             guard view.obstacle(disk.id) == nil else { continue }
             usable.append(place)
-            for level in Self.levels
-            where domains[level] != 0 && seen.insert([UInt32(level), domains[level]]).inserted {
-                usableDomains[level].append(domains[level])
+            for spare in Self.levels.map({ Spare(place, $0) })
+            where spare.domain != 0 && seen.insert(spare).inserted {
+                usableDomains[spare.level].append(spare)
             }
         }
     }
@@ -69,15 +90,16 @@ package struct FailureDomains: Sendable {
         for level in Self.levels {
             for index in homes.indices.reversed()
             where shares(homes, index, level) && hasSpare(level, beside: homes) {
-                let better = usable.first { place in
-                    let domain = place.domains[level]
-                    return domain != 0
+                func isBetter(_ place: Place) -> Bool {
+                    Spare(place, level).isFree(of: homes)
                         && homes.indices.allSatisfy { other in
-                            homes[other].domains[level] != domain
-                                && (level == Self.process || other == index
-                                    || homes[other].domains[Self.host] != place.domains[Self.host])
+                            level == Self.process || other == index
+                                || homes[other].domains[Self.host] != place.domains[Self.host]
                         }
                 }
+                let better =
+                    usable.first { $0.medium == homes[index].medium && isBetter($0) }
+                    ?? usable.first(where: isBetter)
                 if let better { return (homes[index].disk, better.disk) }
             }
         }
@@ -90,7 +112,7 @@ package struct FailureDomains: Sendable {
         return domain != 0 && (0..<index).contains { homes[$0].domains[level] == domain }
     }
     private func hasSpare(_ level: Int, beside homes: [Place]) -> Bool {
-        usableDomains[level].contains { spare in !homes.contains { $0.domains[level] == spare } }
+        usableDomains[level].contains { $0.isFree(of: homes) }
     }
 
     // MARK: Changes
@@ -111,6 +133,9 @@ package struct FailureDomains: Sendable {
 
     /// The usable domains of each level; nil if there are more than a set can occupy.
     private var spares: [Set<String>?] {
-        usableDomains.map { $0.count > Limits.members ? nil : Set($0.map { names[Int($0)] }) }
+        usableDomains.map { spares in
+            guard spares.count <= Limits.members else { return nil }
+            return Set(spares.map { names[Int($0.domain)] + " " + Medium.text($0.medium) })
+        }
     }
 }

@@ -2,7 +2,8 @@
 //
 // Invariants:
 //  1. No disk gets two columns of a group, and no host more than the code can lose.
-//  2. A column goes to the host, and then to the rack, that has the fewest of the group's columns.
+//  2. A column goes to its medium if it can (E18). It then goes to the host, and to the rack, that
+//     has the fewest of the group's columns.
 
 package import Base
 
@@ -11,8 +12,10 @@ package struct ColumnSearch {
     private let view: ClusterView
     private let hosts: HostMap
 
-    package init(_ code: ErasureCode, in view: ClusterView, hosts: HostMap) {
-        (self.code, self.view, self.hosts) = (code, view, hosts)
+    package init(_ groupClass: GroupClass, in view: ClusterView, hosts: HostMap) {
+        var view = view
+        view.medium = groupClass.medium
+        (code, self.view, self.hosts) = (groupClass.code, view, hosts)
     }
 
     private func host(of disk: DiskID) -> Int? {
@@ -52,29 +55,40 @@ package struct ColumnSearch {
     }
 
     /// One more disk, without an obstacle. Of equally separated disks, it takes a preferred one,
-    /// and then the emptier of two random ones. Returns nil if no disk qualifies.
+    /// and then the emptier of two random ones. Returns nil if no disk qualifies. `isAllowed` is
+    /// usually called for a few disks only.
     package func pick(
         beside others: [DiskID], random: inout SeededRandom, isAllowed: (ClusterView.Disk) -> Bool,
         isPreferred: (DiskID) -> Bool = { _ in true }
     ) -> DiskID? {
         let homes = others.compactMap(host(of:))
         let racks = view.positions(of: others).map { view.sites[$0].rack }.filter { $0 > 0 }
-        var best: (rank: (Int, Int, Int, Int), disks: [ClusterView.Disk]) = ((.max, 0, 0, 0), [])
-        for (disk, site) in zip(view.disks, view.sites) where site.obstacle == nil {
+        var left: [(rank: (Int, Int, Int, Int, Int), position: Int)] = []
+        for (position, site) in view.sites.enumerated() where site.obstacle == nil {
+            let disk = view.disks[position]
             guard let home = hosts.host(of: disk.server), !others.contains(disk.id) else {
                 continue
             }
             let rank = (
-                homes.count { $0 == home }, racks.count { $0 == site.rack },
-                view.isSlow(disk) ? 1 : 0, isPreferred(disk.id) ? 0 : 1
+                view.isForeign(disk) ? 1 : 0, homes.count { $0 == home },
+                racks.count { $0 == site.rack }, view.isSlow(disk) ? 1 : 0,
+                isPreferred(disk.id) ? 0 : 1
             )
-            guard rank.0 < code.parity, rank <= best.rank, isAllowed(disk) else { continue }
-            if rank < best.rank { best = (rank, []) }
-            best.disks.append(disk)
+            if rank.1 < code.parity { left.append((rank, position)) }
         }
-        guard !best.disks.isEmpty else { return nil }
-        let drawn = (0..<2).map { _ in best.disks[random.below(best.disks.count)] }
-        return drawn.min { $0.usedPercent < $1.usedPercent }?.id
+        while let best = left.min(by: { $0.rank < $1.rank })?.rank {
+            var (pool, drawn) = (left.filter { $0.rank == best }, [ClusterView.Disk]())
+            while drawn.count < 2, !pool.isEmpty {
+                pool.swapAt(random.below(pool.count), pool.count - 1)
+                let disk = view.disks[pool.removeLast().position]
+                if isAllowed(disk) { drawn.append(disk) }
+            }
+            if let emptier = drawn.min(by: { $0.usedPercent < $1.usedPercent }) {
+                return emptier.id
+            }
+            left.removeAll { $0.rank == best }
+        }
+        return nil
     }
 
     /// The disks of a new group in random order, so that data shards lie on all of them in turn.

@@ -1,16 +1,22 @@
 // The search for one more member of a set. It reads each disk's `Site` a few times, and evaluates
 // the caller's costly predicates only for the disks that it draws.
 
-import Base
+package import Base
 
 struct MemberSearch {
-    /// Orders disks by separation, then links, then being free, then speed. Higher is better.
+    /// Orders disks by their separation into hosts, then by medium, rack, links, being free and
+    /// speed. Higher is better.
     struct Rank: Comparable {
         private let value: Int
 
-        init(_ separation: Separation, connects: Bool, isFree: Bool, isFast: Bool) {
+        init(
+            _ separation: Separation, isForeign: Bool = false, connects: Bool, isFree: Bool,
+            isFast: Bool
+        ) {
+            let place = min(separation, .otherHost).rawValue << 2 | (isForeign ? 0 : 2)
             value =
-                separation.rawValue << 3 | (connects ? 4 : 0) | (isFree ? 2 : 0) | (isFast ? 1 : 0)
+                (place | (separation == .otherRack ? 1 : 0)) << 3 | (connects ? 4 : 0)
+                | (isFree ? 2 : 0) | (isFast ? 1 : 0)
         }
         static func < (left: Rank, right: Rank) -> Bool { left.value < right.value }
     }
@@ -40,8 +46,8 @@ struct MemberSearch {
             (position: $0, rank: rank(at: $0, isFree: isFree(view.disks[$0].id)))
         }
         while let best = left.max(by: { $0.rank < $1.rank }) {
-            if view.separation(of: best.position, from: positions) == .otherDisk,
-                goal.acceptsWrites(with: positions.count), hasOtherServer
+            if goal.acceptsWrites(with: positions.count),
+                view.wastesServer(view.disks[best.position].id, beside: members)
             {
                 return nil
             }
@@ -97,20 +103,13 @@ struct MemberSearch {
     private func rank(at position: Int, isFree: Bool) -> Rank {
         let disk = view.disks[position]
         return Rank(
-            view.separation(of: position, from: positions),
+            view.separation(of: position, from: positions), isForeign: view.isForeign(disk),
             connects: view.connects(disk.id, to: members), isFree: isFree,
             isFast: !view.isSlow(disk))
     }
 
     private func cost(_ position: Int) -> Int {
         PlacementPolicy.cost(view.disks[position].usedPercent, view.disks[position].loadClass)
-    }
-
-    /// Whether the cell has a server without a member, even one that is down or full just now.
-    private var hasOtherServer: Bool {
-        view.servers.contains { server in
-            !positions.contains { view.sites[$0].unit == server.id.unit }
-        }
     }
 
     /// At most two allowed disks, each drawn in proportion to its free space, so that unequal
@@ -140,6 +139,14 @@ struct MemberSearch {
 }
 
 extension ClusterView {
+    /// Whether a disk shares its server with a member, although the cell has a server without one.
+    /// That server may be down or full just now.
+    package func wastesServer(_ disk: DiskID, beside members: [DiskID]) -> Bool {
+        let units = positions(of: members).map { sites[$0].unit }
+        return positions(of: [disk]).contains { units.contains(sites[$0].unit) }
+            && servers.contains { !units.contains($0.id.unit) }
+    }
+
     /// How far the disk at `position` is from the nearest of `others`.
     func separation(of position: Int, from others: [Int]) -> Separation {
         let site = sites[position]

@@ -11,6 +11,7 @@
 //     only where no equally separated disk is left (C22).
 //  5. A disk with `Copysets.usual` copysets gets another one only if none of them can be used
 //     without breaking one of the rules above, or as a second repair target (decision 0045).
+//  6. A set's medium counts less than separate hosts, and more than separate racks (E18).
 
 package import Base
 
@@ -80,16 +81,20 @@ package enum PlacementPolicy {
     }
 
     /// Whether a set on `members` has as many replicas as one on `model`, and is no worse in its
-    /// failure domains, its links and its slow disks.
+    /// failure domains, its medium, its links and its slow disks.
     package static func isAsGood(_ members: [DiskID], as model: [DiskID], in view: ClusterView)
         -> Bool
     {
         guard members.count == model.count else { return false }
         let (own, other) = (view.positions(of: members), view.positions(of: model))
         func slow(_ positions: [Int]) -> Int { positions.count { view.isSlow(view.disks[$0]) } }
+        func foreign(_ positions: [Int]) -> Int {
+            positions.count { view.isForeign(view.disks[$0]) }
+        }
         func hubs(_ disks: [DiskID]) -> Int { disks.count { view.connects($0, to: disks) } }
         return own.count == members.count && view.isSeparated(own, asWellAs: other)
-            && slow(own) <= slow(other) && hubs(members) >= hubs(model)
+            && slow(own) <= slow(other) && foreign(own) <= foreign(other)
+            && hubs(members) >= hubs(model)
     }
 
     /// One more member for a set, of the disks that `isAllowed` lets pass; nil if there is no
@@ -151,10 +156,20 @@ package enum PlacementPolicy {
         _ target: DiskID, source: DiskID, beside stay: [DiskID], bytes: UInt64, in view: ClusterView
     ) -> Bool {
         guard let to = view.disk(target), let from = view.disk(source) else { return false }
+        if view.separatesMedia, to.medium != from.medium { return false }
         return UInt128(to.used + bytes) * UInt128(from.capacity)
             <= UInt128(from.used) * UInt128(to.capacity)
             && separation(of: target, from: stay, in: view)
                 >= separation(of: source, from: stay, in: view)
+    }
+
+    /// Whether `target` shares a server or a host with the other members only if `source` does.
+    package static func keepsHostsApart(
+        _ target: DiskID, replacing source: DiskID, in members: [DiskID], _ view: ClusterView
+    ) -> Bool {
+        let stay = members.filter { $0 != source }
+        return separation(of: target, from: stay, in: view)
+            >= min(separation(of: source, from: stay, in: view), .otherHost)
     }
 
     private static func separation(

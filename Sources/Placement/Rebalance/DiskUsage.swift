@@ -15,14 +15,15 @@ struct DiskUsage: Sendable {
     private var sum = 0
     private var squares = 0
 
-    init(_ view: ClusterView) {
+    /// With a medium, only its disks take part.
+    init(_ view: ClusterView, on medium: Medium?) {
         capacities = view.disks.map(\.capacity)
         used = view.disks.map(\.used)
         levels = view.disks.map { _ in nil }
         for (index, disk) in view.disks.enumerated() {
             let obstacle = view.sites[index].obstacle
             guard disk.capacity > 0, obstacle == nil || obstacle == .isFull,
-                !view.isIsolated(disk.server)
+                !view.isIsolated(disk.server), disk.has(medium)
             else { continue }
             let level = level(of: index, with: disk.used)
             levels[index] = level

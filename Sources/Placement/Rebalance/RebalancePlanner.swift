@@ -8,6 +8,7 @@
 //     of a plan leaves redundancy and failure domains no worse (C19).
 //  3. Nothing goes to a disk with an obstacle, or above the share that is kept free (C20).
 //  4. One step examines the copysets of one disk and its partners, so `advance` can stop soon.
+//  5. In a cell that separates its media, each medium is planned by itself.
 
 package import Base
 
@@ -46,7 +47,10 @@ package struct RebalancePlanner: Sendable {
     private var bytesLeft: UInt64
     /// For each disk, the bytes that it may still send or receive.
     private var allowances: [UInt64]
+    /// The medium that is being planned, those that follow it, and those that are done.
     private var usage: DiskUsage
+    private var later: [DiskUsage]
+    private var earlier: [DiskUsage] = []
     private var candidates = MoveCandidates()
     /// For a taker, the sources whose sets would land in a copyset that it has.
     private var migrations: [Int: [Source]] = [:]
@@ -63,7 +67,7 @@ package struct RebalancePlanner: Sendable {
     /// The number of sets and copysets that the planner has examined.
     package private(set) var work = 0
     /// The unevenness as it is now: the standard deviation of how full the disks are, in
-    /// millionths.
+    /// millionths. The deviations of separate media are added.
     package let scoreBefore: Int
 
     /// The plan ends when no two disks differ by more than `threshold` millionths. `maxBytes`
@@ -76,12 +80,15 @@ package struct RebalancePlanner: Sendable {
         self.threshold = threshold
         bytesLeft = maxBytes
         allowances = view.disks.map(allowance)
-        usage = DiskUsage(view)
-        scoreBefore = usage.deviation
+        let media: [Medium?] = view.separatesMedia ? Medium.allCases : [nil]
+        later = media.map { DiskUsage(view, on: $0) }
+        scoreBefore = later.reduce(0) { $0 + $1.deviation }
+        usage = later.removeLast()
     }
 
     /// Whether no two disks differ by more than the threshold after the moves so far.
-    package var isEven: Bool { usage.spread <= threshold }
+    package var isEven: Bool { usages.allSatisfy { $0.spread <= threshold } }
+    private var usages: [DiskUsage] { earlier + [usage] + later }
 
     /// Completes the plan and returns its moves.
     package mutating func run(over catalog: some SetCatalog) -> [PlannedMove] {
@@ -93,7 +100,10 @@ package struct RebalancePlanner: Sendable {
     package mutating func advance(by budget: Int, over catalog: some SetCatalog) -> Bool {
         let start = work
         while work - start < budget {
-            guard moves.count < Limits.rebalanceMoves, step(catalog) else { return true }
+            guard moves.count < Limits.rebalanceMoves else { return true }
+            if step(catalog) { continue }
+            guard let next = later.popLast() else { return true }
+            earlier.append(exchange(&usage, with: next))
         }
         return false
     }
@@ -254,7 +264,7 @@ package struct RebalancePlanner: Sendable {
         let move = ReplicaMove(
             set: set.set, epoch: set.epoch, from: view.disks[giver].id, to: view.disks[taker].id,
             bytes: set.bytes)
-        moves.append(
-            PlannedMove(move: move, fromUsed: fromUsed, toUsed: toUsed, score: usage.deviation))
+        let score = usages.reduce(0) { $0 + $1.deviation }
+        moves.append(PlannedMove(move: move, fromUsed: fromUsed, toUsed: toUsed, score: score))
     }
 }

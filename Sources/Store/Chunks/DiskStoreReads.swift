@@ -57,11 +57,13 @@ struct ReadTable: Sendable {
     static let attempts = 8
 
     var jobs: [UInt64: ReadJob] = [:]
-    var scheduler = ReadScheduler(.solidState)
+    var scheduler = ReadScheduler(.ssd)
     var lastJob: UInt64 = 0
 }
 
 extension DiskStore {
+    package var medium: Medium { reads.scheduler.kind }
+
     /// Reads blocks of a chunk; the answer is `.read` with the token, at once or later. With
     /// `through`, prepared records up to that number count as committed. `isExact`: as of now, or
     /// damaged; without it, a read whose records were written elsewhere meanwhile starts again.
@@ -85,7 +87,7 @@ extension DiskStore {
             token: token, set: set, purpose: .blocks(chunk, blocks, through: through),
             tenant: tenant)
         // A second read could cost a hard disk a whole rotation.
-        guard reads.scheduler.kind == .solidState, let index = ledgerIndex(set),
+        guard reads.scheduler.kind == .ssd, let index = ledgerIndex(set),
             !ledgers[index].isTailUnknown, ledgers[index].holes.isEmpty,
             let read = PageRead(pages, of: piles(ledgers[index], chunk, blocks, through)[0])
         else { return start(job) }

@@ -44,7 +44,7 @@ struct ReadScheduler: Sendable {
     /// Bytes after which a run yields. A hard disk transfers them in the time of four seeks.
     private static let runLimit = 8 << 20
 
-    let kind: DiskKind
+    let kind: Medium
     /// Reads in flight.
     private let depth: Int
     /// A read takes no more parts once it has this many bytes.
@@ -67,11 +67,11 @@ struct ReadScheduler: Sendable {
     private var detours: [(job: UInt64, position: (UInt32, Int))] = []
     private var mayDetour = true
 
-    init(_ kind: DiskKind) {
+    init(_ kind: Medium) {
         self.kind = kind
         switch kind {
-        case .rotational: (depth, joinLimit, gap) = (2, 4 << 20, 128 << 10)
-        case .solidState: (depth, joinLimit, gap) = (32, Limits.diskWrite / 2, ReadTable.gap)
+        case .hdd: (depth, joinLimit, gap) = (2, 4 << 20, 128 << 10)
+        case .ssd: (depth, joinLimit, gap) = (32, Limits.diskWrite / 2, ReadTable.gap)
         }
     }
 

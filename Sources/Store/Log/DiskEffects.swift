@@ -26,14 +26,6 @@ package struct DiskFileSize: Hashable, Sendable {
     }
 }
 
-/// How the device behind a disk performs.
-package enum DiskKind: Hashable, Sendable {
-    /// A hard disk: seeks are expensive, and parallel reads gain nothing.
-    case rotational
-    /// Any other device, including one of unknown kind.
-    case solidState
-}
-
 /// What is on a disk when its process starts.
 package struct DiskInventory: Hashable, Sendable {
     /// In ascending order of the file.
@@ -42,7 +34,7 @@ package struct DiskInventory: Hashable, Sendable {
     package var capacity: UInt64
     /// What they might be if others left more space.
     package var limit: UInt64
-    package var kind: DiskKind
+    package var kind: Medium
     /// Bytes of memory that the process may use; 0 if unknown.
     package var hostMemory: UInt64
     /// Nothing may be written, created, synced or removed (C31).
@@ -51,7 +43,7 @@ package struct DiskInventory: Hashable, Sendable {
     /// All fields at once; without a limit, the capacity is it.
     package init(
         files: [DiskFileSize], capacity: UInt64, limit: UInt64? = nil,
-        kind: DiskKind = .solidState, hostMemory: UInt64 = 0, isReadOnly: Bool = false
+        kind: Medium = .ssd, hostMemory: UInt64 = 0, isReadOnly: Bool = false
     ) {
         self.isReadOnly = isReadOnly
         self.limit = limit ?? capacity

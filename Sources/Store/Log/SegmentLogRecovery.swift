@@ -64,7 +64,7 @@ extension SegmentLog {
     package mutating func start(_ inventory: DiskInventory) -> [LogOutput] {
         precondition(phase == .new, "a log starts once")
         (capacity, isReadOnly) = (inventory.capacity, inventory.isReadOnly)
-        prewriting.isRotational = inventory.kind == .rotational
+        prewriting.isRotational = inventory.kind == .hdd
         files = SegmentTable(inventory.files)
         let size = Superblock.copies * Superblock.copySize
         if inventory.files.contains(where: { $0.file == .superblock }) {

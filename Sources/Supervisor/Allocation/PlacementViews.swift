@@ -1,7 +1,6 @@
 // The views of the cell on which placement decides. Each round rebuilds them in two steps.
 //
-// Each goal in use has its own view and its own open sets (V12). A parameter named `fixed` is the
-// goal of a volume, or 0 for the sets that follow the cell's goal.
+// Each class in use has its own view and its own open sets (V12).
 
 import Base
 import FileTree
@@ -10,25 +9,40 @@ import Placement
 import Wire
 
 struct PlacementViews: Sendable {
-    /// The view for the cell's goal.
+    /// The view for the cell's class.
     private(set) var cell = ClusterView(servers: [], disks: [], sets: [])
-    private var volumes: [UInt8: ClusterView] = [:]
+    private var volumes: [SetClass: ClusterView] = [:]
+    /// The classes of volumes that would accept writes if their disks were not full.
+    private(set) var full: Set<SetClass> = []
     /// The servers and disks of the next views, between `prepare` and `complete`.
     @Indirect private var prepared: ClusterView?
     private var recentCopysets = RecentCopysets()
     /// Empty in a cell without codes.
     private(set) var hosts = HostMap([], countsServers: false)
+    private var areHostsCurrent = false
 
-    subscript(fixed: UInt8) -> ClusterView? { fixed == 0 ? cell : volumes[fixed] }
+    subscript(setClass: SetClass) -> ClusterView? { setClass == .cell ? cell : volumes[setClass] }
+
+    /// Whether each open set of a volume's class has a nearly full disk. No data then moves to its
+    /// medium, so that the writers there keep the rest.
+    func isCrowded(_ setClass: SetClass) -> Bool {
+        guard let view = volumes[setClass], !view.sets.isEmpty else {
+            return full.contains(setClass)
+        }
+        return view.sets.allSatisfy { set in
+            set.members.contains { view.disk($0)?.usedPercent ?? 0 >= Limits.nearlyFullPercent }
+        }
+    }
 
     /// Chooses the set of a new chunk. The subscript would retain each table of the cell's view.
     @inline(never) func chooseSet(
-        fixed: UInt8, for goal: Redundancy, avoiding: Set<ServerID>, random: inout SeededRandom
+        of setClass: SetClass, for goal: Redundancy, avoiding: Set<ServerID>,
+        random: inout SeededRandom
     ) -> SetChoice? {
         func choose(in view: ClusterView) -> SetChoice? {
             PlacementPolicy.chooseSet(for: goal, in: view, avoiding: avoiding, random: &random)
         }
-        return fixed == 0 ? choose(in: cell) : volumes[fixed].flatMap(choose)
+        return setClass == .cell ? choose(in: cell) : volumes[setClass].flatMap(choose)
     }
 
     /// Whether a disk outside the set could be backfilled from `source`.
@@ -39,6 +53,8 @@ struct PlacementViews: Sendable {
         }
     }
 
+    /// Must follow each change of the servers, and each new code.
+    mutating func forgetHosts() { areHostsCurrent = false }
     mutating func update(links: LinkMap) { cell.links = links }
 
     mutating func prepare(_ monitor: ServerMonitor, links: LinkMap, _ context: MasterContext) {
@@ -57,20 +73,28 @@ struct PlacementViews: Sendable {
                 capacity: report?.capacity ?? record.capacity, used: report?.used ?? 0,
                 recentBytes: report?.recentBytes ?? 0, queue: report?.queue ?? 0,
                 flushTime: report?.flushTime ?? 0, isGray: context.isGray(record.id),
-                hasFailed: !monitor.isUp(record, now: context.now))
+                hasFailed: !monitor.isUp(record, now: context.now), medium: record.medium)
         }
         var view = ClusterView(servers: servers, disks: disks, sets: [])
         (view.links, view.setSize) = (links, context.options.setSize)
-        if context.metadata.tree.hasCodes { hosts = context.metadata.hosts() }
+        view.separatesMedia = map.separatesMedia
+        if !areHostsCurrent, context.metadata.tree.hasCodes {
+            (hosts, areHostsCurrent) = (context.metadata.hosts(), true)
+        }
         prepared = view.adapted(to: context.goal, context)
     }
 
-    mutating func complete(_ sets: SetTable, goals: [UInt8], _ context: MasterContext) {
+    mutating func complete(_ sets: SetTable, classes: [SetClass], _ context: MasterContext) {
         guard let disks = prepared.take() else { return }
-        (cell, volumes) = (disks.adding(sets, fixed: 0, context), [:])
-        for fixed in goals {
-            let view = disks.adapted(to: context.goal.overridden(by: fixed), context)
-            volumes[fixed] = view.adding(sets, fixed: fixed, context)
+        (cell, volumes, full) = (disks.adding(sets, of: .cell, context), [:], [])
+        for setClass in classes {
+            let goal = context.goal.overridden(by: setClass.goal)
+            var view = disks.adapted(to: goal, context)
+            if let medium = setClass.medium { view.prefer(medium, for: goal) }
+            volumes[setClass] = view.adding(sets, of: setClass, context)
+            guard view.takesFull else { continue }
+            let running = view.disks.count { view.obstacle($0.id) ?? .isFull == .isFull }
+            if goal.acceptsWrites(with: running) { full.insert(setClass) }
         }
     }
 
@@ -92,13 +116,16 @@ extension ClusterView {
         return view
     }
 
-    /// Adds the open sets with the most members. Among those, it prefers sets that already serve.
-    fileprivate func adding(_ sets: SetTable, fixed: UInt8, _ context: MasterContext) -> ClusterView
+    /// Adds the open sets with the most members. Among those, it prefers sets that already serve,
+    /// and then those with the fewest members on another medium.
+    fileprivate func adding(_ sets: SetTable, of setClass: SetClass, _ context: MasterContext)
+        -> ClusterView
     {
         var (best, highest): ([OpenSet], Int) = ([], 0)
-        forEachOpenSet(in: sets, fixed: fixed) { state in
+        forEachOpenSet(in: sets, of: setClass) { state in
             let set = state.configuration
-            let rank = set.members.count * 2 + (state.isServing ? 1 : 0)
+            let foreign = state.foreignMembers(context).count
+            let rank = (set.members.count * 2 + (state.isServing ? 1 : 0)) * 16 - foreign
             if rank > highest { (best, highest) = ([], rank) }
             guard rank == highest else { return }
             best.append(
@@ -113,9 +140,9 @@ extension ClusterView {
     }
 
     /// Visits the open sets whose members all accept new chunks.
-    func forEachOpenSet(in sets: SetTable, fixed: UInt8, _ body: (SetState) -> Void) {
+    func forEachOpenSet(in sets: SetTable, of setClass: SetClass, _ body: (SetState) -> Void) {
         for id in sets.open {
-            guard let state = sets[id], state.configuration.goal == fixed else { continue }
+            guard let state = sets[id], state.record.setClass == setClass else { continue }
             let members = state.configuration.members
             if members.allSatisfy(takesChunks), hasHub(members) { body(state) }
         }

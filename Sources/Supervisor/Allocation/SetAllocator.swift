@@ -35,7 +35,7 @@ struct SetAllocator: Sendable {
         return true
     }
 
-    /// Creates or reopens sets of each goal on the disks that have too few.
+    /// Creates or reopens sets of each class on the disks that have too few.
     mutating func openSets(_ cluster: inout LiveCluster, _ context: inout MasterContext) {
         cluster.views.expireCopysets(now: context.now)
         guard cluster.sets.isComplete(context), !context.proposals.isPending(.createSet),
@@ -44,28 +44,29 @@ struct SetAllocator: Sendable {
         // Wait if a disk has just failed again, because its open sets will soon serve without it.
         // Otherwise every outage would add more sets.
         guard !context.faults.hasRelapse(now: context.now) else { return }
-        for fixed in [0] + cluster.conditions.volumeGoals {
-            openSets(fixed: fixed, &cluster, &context)
+        for setClass in [.cell] + cluster.conditions.setClasses {
+            openSets(of: setClass, &cluster, &context)
         }
     }
 
     private mutating func openSets(
-        fixed: UInt8, _ cluster: inout LiveCluster, _ context: inout MasterContext
+        of setClass: SetClass, _ cluster: inout LiveCluster, _ context: inout MasterContext
     ) {
-        guard var view = cluster.views[fixed] else { return }
-        let (now, goal) = (context.now, context.goal.overridden(by: fixed))
+        guard var view = cluster.views[setClass] else { return }
+        // A full medium does not spill over (E17).
+        if setClass.medium != nil, view.takesFull { return }
+        let (now, goal) = (context.now, context.goal.overridden(by: setClass.goal))
         // Tiny sets fill up between two reports, so more of them are kept open.
         let wanted = context.options.setSize < 1 << 20 ? Self.setsPerRound : Limits.openSetsPerDisk
         let disks = Self.eligibleDisks(in: view, goal, cluster, context)
         guard
-            fixed != 0 || !view.links.isIntact || disks.count < view.disks.count
+            setClass != .cell || !view.links.isIntact || disks.count < view.disks.count
                 || disks.contains(where: { cluster.sets.openCount(on: $0.id) < wanted })
         else { return }
         let allowed = Set(disks.map(\.id))
-        var counts = Self.openCounts(among: allowed, fixed: fixed, view, cluster.sets)
-        var lacking = disks.preferring { !view.isSlow($0) }.map(\.id).filter {
-            counts[$0] ?? 0 < wanted
-        }
+        var counts = Self.openCounts(among: allowed, of: setClass, view, cluster.sets)
+        var lacking = disks.preferring { !view.isForeign($0) }.preferring { !view.isSlow($0) }
+            .map(\.id).filter { counts[$0] ?? 0 < wanted }
         if !view.sets.isEmpty { lacking.removeAll { context.faults.hasJustReturned($0, now: now) } }
         var random = context.random
         defer { context.random = random }
@@ -82,8 +83,8 @@ struct SetAllocator: Sendable {
                 lacking.removeAll { $0 == disk }
                 continue
             }
-            let reopened = reopenSet(on: disk, cluster.sets, &context) { set in
-                set.goal == fixed && set.members.allSatisfy(allowed.contains)
+            let reopened = reopenSet(of: setClass, on: disk, cluster.sets, &context) { set in
+                set.members.allSatisfy(allowed.contains)
                     && view.hasHub(set.members)
                     && PlacementPolicy.isAsGood(set.members, as: choice.members, in: view)
             }
@@ -93,7 +94,7 @@ struct SetAllocator: Sendable {
                 context.report("creating a replica set: \(reason)")
                 let creation = Command.Action.createSet(
                     members: choice.members, primary: choice.primary, minMembers: goal.minMembers,
-                    goal: fixed)
+                    goal: setClass.goal, medium: setClass.medium)
                 context.submit(creation, for: .createSet)
             }
             for member in reopened?.members ?? choice.members { counts[member, default: 0] += 1 }
@@ -115,10 +116,10 @@ struct SetAllocator: Sendable {
 
     /// Counts for each disk the open sets that have no member outside `allowed`.
     private static func openCounts(
-        among allowed: Set<DiskID>, fixed: UInt8, _ view: ClusterView, _ sets: SetTable
+        among allowed: Set<DiskID>, of setClass: SetClass, _ view: ClusterView, _ sets: SetTable
     ) -> [DiskID: Int] {
         var counts: [DiskID: Int] = [:]
-        view.forEachOpenSet(in: sets, fixed: fixed) { state in
+        view.forEachOpenSet(in: sets, of: setClass) { state in
             let members = state.configuration.members
             guard members.allSatisfy(allowed.contains) else { return }
             for member in members { counts[member, default: 0] += 1 }
@@ -133,7 +134,7 @@ struct SetAllocator: Sendable {
 
     /// Reopens a healthy set of the disk that is at least half empty.
     private mutating func reopenSet(
-        on disk: DiskID, _ sets: SetTable, _ context: inout MasterContext,
+        of setClass: SetClass, on disk: DiskID, _ sets: SetTable, _ context: inout MasterContext,
         where isSuitable: (SetConfiguration) -> Bool
     ) -> SetConfiguration? {
         guard context.isEnabled(.policy) else { return nil }
@@ -148,7 +149,7 @@ struct SetAllocator: Sendable {
             }
             let set = state.configuration
             guard state.isServing, !state.isChanging, state.task == nil, !set.acceptsLoss,
-                !state.condition.isDamaged, isSuitable(set)
+                !state.condition.isDamaged, state.record.setClass == setClass, isSuitable(set)
             else { continue }
             reusable.note(id, on: set.members, isReusable: false)
             context.report("reopening set \(id), which is at least half empty")

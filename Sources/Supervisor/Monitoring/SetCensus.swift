@@ -16,6 +16,8 @@ struct SetCensus: Sendable {
     private(set) var totals = SetTotals()
     /// The sets with a fault, a task or a stray replica, except those with `SetState.isWaiting`.
     private(set) var flagged = SetIndex()
+    /// The sets with data and a foreign member.
+    private(set) var foreign = SetIndex()
     private var domains = FailureDomains(ClusterView(servers: [], disks: [], sets: []))
     private var nextRefresh = Instant.zero
     /// Whether two members of any set have been seen in the same failure domain.
@@ -38,11 +40,16 @@ struct SetCensus: Sendable {
         let spread = state.isWaiting ? .separate : domains.spread(of: members)
         if spread != .separate { hasSeenSharing = true }
         flagged.include(state.id, if: !state.isWaiting && (spread == .avoidable || !isSound))
+        if state.record.medium != nil || !foreign.isEmpty {
+            let isForeign = !state.foreignMembers(context).isEmpty
+            foreign.include(state.id, if: isForeign && state.storedBytes(context) > 0)
+        }
     }
 
     mutating func remove(_ set: SetID) {
         totals.remove(set)
         flagged.remove(set)
+        foreign.remove(set)
     }
 
     /// Counts any set. Returns whether it is sound.

@@ -27,7 +27,7 @@ extension SetStatus {
 
     /// Whether the set is a column without which every stripe can still be decoded.
     package var isSpareColumn: Bool {
-        !groups.isEmpty && groups.allSatisfy { $0.stripes == 0 || $0.spare() >= 0 }
+        !groups.isEmpty && !groups.contains { $0.isUndecodable() }
     }
 
     /// The replicas on disks that are neither members nor backfill targets.
@@ -89,10 +89,10 @@ extension ClusterView.Server {
 }
 
 extension ClusterView.Disk {
-    package init(_ report: DiskReport, of server: ServerID) {
+    package init(_ report: DiskReport, of server: ServerID, _ medium: Medium) {
         self.init(
             id: report.disk, server: server, capacity: report.capacity, used: report.used,
-            recentBytes: report.recentBytes, hasFailed: report.hasFailed)
+            recentBytes: report.recentBytes, hasFailed: report.hasFailed, medium: medium)
     }
 }
 

@@ -4,7 +4,8 @@
 //
 //   task     condition of the set
 //   repair   it has fewer members than its goal
-//   drain    a member is on a draining server, or a client cannot reach its only member
+//   drain    a member is on a draining server, is foreign, or is its only one and out of a
+//            client's reach
 //   move     the running rebalance plan lists it
 //
 // Invariants:
@@ -47,14 +48,15 @@ struct Repairer: Sendable {
 
     // MARK: Reviews
 
-    /// Determines the set's task, and observes the progress of its backfill.
+    /// Determines the set's task, and observes the progress of its backfill. `foreign` is a member
+    /// that can move to the set's medium.
     mutating func assignTask(
-        to state: SetState, _ sets: inout SetTable, _ context: inout MasterContext
+        to state: SetState, foreign: DiskID?, _ sets: inout SetTable, _ context: inout MasterContext
     )
         -> SetState
     {
         let (move, now) = (queue.openMove(of: state.id), context.now)
-        let task = state.neededTask(move, context)
+        let task = state.neededTask(move, foreign: foreign, context)
         let stall = context.faults.takeStall(of: state.id)
         let isActive = task != nil || move != nil
         var state = state
@@ -324,7 +326,7 @@ struct Repairer: Sendable {
                     kept.contains(set.primary) && !view.connects(set.primary, to: [$0])
                 }
             let surplus =
-                ordered ?? unreachable
+                ordered ?? unreachable ?? state.foreignMembers(context).first(where: kept.contains)
                 ?? PlacementPolicy.chooseSurplus(
                     of: kept, primary: set.primary, in: view, random: &context.random)
             kept.removeAll { $0 == surplus }

@@ -22,7 +22,7 @@ extension MasterContext {
 extension SetState {
     // MARK: Tasks
 
-    func neededTask(_ move: ReplicaMove?, _ context: MasterContext) -> SetTask? {
+    func neededTask(_ move: ReplicaMove?, foreign: DiskID?, _ context: MasterContext) -> SetTask? {
         let members = configuration.members
         if context.goal(of: configuration).isShort(members.count) { return SetTask(kind: .repair) }
         if hasSurplus(context) { return nil }
@@ -34,7 +34,9 @@ extension SetState {
         if members.count == 1, avoided.relocates(members[0], now: context.now) {
             return SetTask(kind: .drain, from: members[0])
         }
-        guard let move, members.contains(move.from) else { return nil }
+        guard let move, members.contains(move.from) else {
+            return foreign.map { SetTask(kind: .drain, from: $0) }
+        }
         return SetTask(kind: .move, from: move.from, to: watch.hasFailed(move.to) ? nil : move.to)
     }
 
@@ -87,16 +89,14 @@ extension SetState {
         context.loggedGoal(of: configuration)?.hasSurplus(configuration.members.count) == true
     }
 
-    /// Whether the set is empty and no volume uses its goal. Such a set reverts to the cell's goal.
-    func hasUnusedGoal(_ context: MasterContext) -> Bool {
-        configuration.goal != 0 && !record.isColumn && context.metadata.cluster.set(id)?.chunks == 0
-            && !context.metadata.tree.volumeGoals.contains(configuration.goal)
+    func hasUnusedClass(_ context: MasterContext) -> Bool {
+        record.setClass != .cell && !record.isColumn && context.metadata.hasUnusedClass(id)
     }
 
-    /// Whether a serving set has surplus replicas, an unused goal, or an outdated `minMembers`.
+    /// Whether a serving set has surplus replicas, an unused class, or an outdated `minMembers`.
     func needsResize(_ context: MasterContext) -> Bool {
         guard !isFrozen, !isWaiting else { return false }
-        return hasSurplus(context) || hasUnusedGoal(context)
+        return hasSurplus(context) || hasUnusedClass(context)
             || configuration.minMembers
                 != nextMinMembers(with: configuration.members.count, context)
     }
@@ -128,6 +128,7 @@ extension SetState {
             let hasMoved =
                 context.metadata.cluster.isDraining(disk)
                 || moves[id].map { $0.from == disk && $0.state == .done } ?? false
+                || isForeign(disk, context) && foreignMembers(context).isEmpty
             return hasMoved || !keepsTrash(context) || disks.isCrowded(disk)
         }.map(\.disk)
     }

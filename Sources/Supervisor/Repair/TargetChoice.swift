@@ -72,17 +72,23 @@ extension Repairer {
         _ task: SetTask, _ state: SetState, _ random: inout SeededRandom, _ cluster: LiveCluster,
         _ context: MasterContext
     ) -> DiskID? {
-        let (set, view, bytes) = (
-            state.configuration, cluster.views.cell, state.storedBytes(context)
-        )
+        let (set, bytes) = (state.configuration, state.storedBytes(context))
+        var view = cluster.views.cell
+        view.medium = state.record.medium
         let staying = set.members.filter { $0 != task.from }
         let isRelocation =
             task.kind == .drain && task.from.map(context.metadata.cluster.isDraining) == false
+        let foreign = task.from.flatMap {
+            isRelocation && !state.avoided.relocates($0, now: context.now) ? $0 : nil
+        }
         func isAllowed(_ disk: DiskID) -> Bool {
             guard !set.members.contains(disk), canJoin(disk, state, cluster, context),
                 state.report(from: disk, context)?.isUnseen(context) != true
             else { return false }
             if isRelocation, state.avoids(disk, context) { return false }
+            if let foreign, let target = view.disk(disk) {
+                return cluster.mayReplace(foreign, with: target, in: state, context)
+            }
             guard task.kind == .move, let source = task.from else { return true }
             return PlacementPolicy.isSubstitute(
                 disk, source: source, beside: staying, bytes: bytes, in: view)
@@ -90,7 +96,7 @@ extension Repairer {
         if state.record.isColumn,
             let group = context.metadata.tree.stripes.groups(listing: state.id).last
         {
-            return cluster.columnSearch(for: group.code).pick(
+            return cluster.columnSearch(for: group, context).pick(
                 beside: context.metadata.disks(of: group.columns, except: state.id),
                 random: &random,
                 isAllowed: { $0.hasRoom(for: bytes) && isAllowed($0.id) },
@@ -148,6 +154,11 @@ extension Repairer {
             guard !state.configuration.members.contains(replica.disk),
                 cluster.servers.isUsable(replica.disk, context), !replica.isUnseen(context)
             else { return false }
+            if state.configuration.acceptsWrites,
+                cluster.views.cell.wastesServer(replica.disk, beside: state.configuration.members)
+            {
+                return false
+            }
             let obstacle = cluster.views.cell.obstacle(replica.disk, isBack: true)
             let hasRecords = replica.prepared > .none
             // A former member counts even if it left before it had stored anything.

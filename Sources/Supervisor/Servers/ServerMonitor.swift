@@ -89,9 +89,10 @@ package struct ServerMonitor: Sendable {
         let record = ServerRecord(
             id: id, name: report.name, rack: report.rack, address: report.address)
         table.hear(report, as: record, number: number, now: context.now)
-        guard table.read(id, { $0.isRegistering || $0.isRefused }) == false,
-            Self.needsRegistration(record, report.disks, context.metadata.cluster)
-        else { return }
+        guard table.read(id, { $0.isRegistering || $0.isRefused }) == false else { return }
+        // The medium follows the registration in the log, before any set is placed on the disk.
+        defer { recordMedium(of: report, &context) }
+        guard Self.needsRegistration(record, report.disks, context.metadata.cluster) else { return }
         guard context.metadata.cluster.hasRoom(for: id) else {
             table.update(id) { $0.isRefused = true }
             return context.report(
@@ -104,6 +105,18 @@ package struct ServerMonitor: Sendable {
             DiskRecord(id: $0.disk, server: id, incarnation: $0.incarnation, capacity: $0.capacity)
         }
         context.submit(.registerServer(record, disks: disks), for: .register(id))
+    }
+
+    private mutating func recordMedium(of report: ServerReport, _ context: inout MasterContext) {
+        for disk in report.disks.map(\.disk) where context.isEnabled(.media) {
+            let known = context.disk(disk)
+            guard known?.isMediumFixed != true, known?.medium ?? .ssd != report.medium else {
+                continue
+            }
+            table.update(report.server) { $0.isRegistering = true }
+            let change = Operation.setMedium(disk, report.medium, isDetected: true)
+            context.submit(.operate(change), for: .register(report.server))
+        }
     }
 
     /// Whether the server or its disks differ from the log. Small changes of capacity are ignored.

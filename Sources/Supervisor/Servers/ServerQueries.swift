@@ -104,17 +104,26 @@ extension ServerMonitor {
     }
 
     /// The usable space at the cell's goal; nil while a new leader still awaits reports.
-    package func statistics(_ context: MasterContext) -> CellStatistics? {
+    package func statistics(on medium: Medium? = nil, _ context: MasterContext) -> CellStatistics? {
         guard knowsSpace(now: context.now) else { return nil }
-        var (capacity, free): (UInt64, UInt64) = (0, 0)
-        for disk in table.states.filter(\.isUp).flatMap(diskReports) where !disk.hasFailed {
-            capacity += disk.capacity
-            free += disk.capacity - min(disk.used, disk.capacity)
-        }
+        let (capacity, free) = space(on: medium, context)
         let (replicas, counts) = (UInt64(context.goal.members), context.metadata.counts)
         return CellStatistics(
             capacity: capacity / replicas, free: free / replicas,
             files: counts.files + counts.directories)
+    }
+
+    /// The raw space of the running disks. Nil stands for any medium.
+    package func space(on medium: Medium?, _ context: MasterContext)
+        -> (capacity: UInt64, free: UInt64)
+    {
+        var (capacity, free): (UInt64, UInt64) = (0, 0)
+        for disk in table.states.filter(\.isUp).flatMap(diskReports)
+        where !disk.hasFailed && (medium == nil || context.disk(disk.disk)?.medium == medium) {
+            capacity += disk.capacity
+            free += disk.capacity - min(disk.used, disk.capacity)
+        }
+        return (capacity, free)
     }
 
     package func refusesData(_ disk: DiskRecord) -> Bool {
@@ -157,11 +166,13 @@ extension ServerMonitor {
                 ClusterView.Server(
                     record.id, at: record.address, rack: record.rack, isUp: isUp(record.id),
                     isDraining: draining.contains(record.id)))
-            for disk in knownDisks(of: record.id, context) where context.disk(disk.disk) != nil {
-                disks.append(ClusterView.Disk(disk, of: record.id))
+            for disk in knownDisks(of: record.id, context) {
+                guard let medium = context.disk(disk.disk)?.medium else { continue }
+                disks.append(ClusterView.Disk(disk, of: record.id, medium))
             }
         }
         var view = ClusterView(servers: servers, disks: disks, sets: [])
+        view.separatesMedia = context.metadata.cluster.separatesMedia
         view.rest(context.metadata.resting.map(\.server), goal: context.goal)
         return view
     }

@@ -169,7 +169,7 @@ enum Reconfiguration {
         (next.epoch, next.members, next.primary) = (old.epoch.next, members, primary)
         next.acceptsLoss = acceptsLoss
         next.minMembers = state.nextMinMembers(with: members.count, context)
-        if state.hasUnusedGoal(context) { next.goal = 0 }
+        if state.hasUnusedClass(context) { next.goal = 0 }
         return .changeEpoch(
             next, incarnations: members.compactMap { context.disk($0)?.incarnation })
     }

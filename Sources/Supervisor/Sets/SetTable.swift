@@ -35,7 +35,7 @@ struct SetsOnDisk: Equatable, Sendable {
     private(set) var unreportedCount = 0
     /// The number of sets with this disk as primary, except those held after a restore.
     private(set) var primaryCount = 0
-    /// The number of the disk's open sets that follow the cell's goal.
+    /// The number of the disk's open sets of the cell's class.
     private(set) var openCount = 0
 
     fileprivate mutating func change(_ set: SetID, from old: Roles, to new: Roles) {
@@ -334,7 +334,7 @@ extension SetState {
         }
         var roles: SetsOnDisk.Roles = []
         if !record.isFull { roles.insert(.notFull) }
-        if isOpen, record.configuration.goal == 0 { roles.insert(.open) }
+        if isOpen, record.setClass == .cell { roles.insert(.open) }
         if !isFrozen, condition.unconfigured >> index & 1 == 1 { roles.insert(.unconfigured) }
         if !isFrozen, condition.unreported >> index & 1 == 1 { roles.insert(.unreported) }
         if disk == record.configuration.primary, held == nil {

@@ -1,4 +1,4 @@
-// Keeps open groups of each code on every disk, and chooses the group of an encoding.
+// Keeps open groups of each class on every disk, and chooses the group of an encoding.
 //
 // Whether a group is *open* is not in the log. Any group that serves, has no replacement and is
 // below the set size can be opened, so the number of groups follows the coded data.
@@ -11,27 +11,32 @@ import Wire
 
 struct GroupAllocator: Sendable {
     private static let pause = Interval.milliseconds(500)
-    /// The most groups that one run creates for a code, and the most that it tries to reuse for a
+    /// While nothing is encoded, the pause is at least this time for each disk.
+    private static let idlePause = Interval.milliseconds(20)
+    /// The most groups that one run creates for a class, and the most that it tries to reuse for a
     /// disk.
     private static let groupsPerRun = 8
     private static let draws = 8
+    /// A run creates no further group once its searches have examined this many disks.
+    private static let examinedDisks = 32_768
     /// A disk with this many columns reuses the disks of their groups (decision 0045).
     private static let usualColumns = 16
     /// Below this free space, a choice allows for the encodings that have begun.
     private static let tightSpace: UInt64 = 1 << 30
 
-    private var open: [ErasureCode: [SetID]] = [:]
+    private var open: [GroupClass: [SetID]] = [:]
     private var reusable = ReusableSets()
-    private var obstacles: [ErasureCode: CodingObstacle] = [:]
+    private var obstacles: [GroupClass: CodingObstacle] = [:]
     private var nextRun = Instant.zero
+    private var nextIdleRun = Instant.zero
     /// The new groups. The next run waits a while for them, or it would create more.
     private var starting: (groups: [SetID], until: Instant) = ([], .zero)
 
-    func obstacle(for code: ErasureCode) -> CodingObstacle? { obstacles[code] }
+    func obstacle(for kind: GroupClass) -> CodingObstacle? { obstacles[kind] }
 
     mutating func noteCreation(of group: SetID, now: Instant) {
         starting = (starting.groups.suffix(8 * Self.groupsPerRun) + [group], now + .seconds(5))
-        nextRun = .zero
+        (nextRun, nextIdleRun) = (.zero, .zero)
     }
 
     mutating func note(_ state: GroupState, _ context: MasterContext) {
@@ -42,16 +47,16 @@ struct GroupAllocator: Sendable {
 
     /// The emptier of two open groups that have room for a layer of this length.
     func choose(
-        _ code: ErasureCode, length: UInt32, random: inout SeededRandom, _ cluster: LiveCluster,
+        _ kind: GroupClass, length: UInt32, random: inout SeededRandom, _ cluster: LiveCluster,
         _ context: MasterContext
     ) -> SetID? {
-        guard let all = open[code], !all.isEmpty else { return nil }
+        guard let all = open[kind], !all.isEmpty else { return nil }
         var found: [(group: SetID, percent: Int)] = []
         let first = random.below(all.count)
         for index in (0..<all.count).prefix(4 * Self.draws) where found.count < 2 {
             let id = all[(first + index) % all.count]
             guard let disks = usableDisks(of: id, cluster, context),
-                disks.allSatisfy({ hasRoom(for: length, code, on: $0, context) })
+                disks.allSatisfy({ hasRoom(for: length, kind.code, on: $0, context) })
             else { continue }
             found.append((id, disks.map(\.usedPercent).max() ?? 0))
         }
@@ -77,20 +82,22 @@ struct GroupAllocator: Sendable {
         -> [ClusterView.Disk]?
     {
         guard let group = context.metadata.tree.stripes[id] else { return nil }
-        let state = GroupState(group, cluster.sets, context)
+        let (state, kind) = (
+            GroupState(group, cluster.sets, context), context.metadata.groupClass(of: group)
+        )
         let disks = state.disks.compactMap(cluster.views.cell.disk).filter {
-            Self.isEligible($0, for: group.code, cluster, context)
+            Self.isEligible($0, for: kind, cluster, context)
         }
         return state.hasRoom(context) && disks.count == group.code.width ? disks : nil
     }
 
-    /// The disk must have room for a shard of a whole chunk, or else 1 % of its capacity.
+    /// The disk must have the medium, and room for a shard of a whole chunk or 1 % of its capacity.
     private static func isEligible(
-        _ disk: ClusterView.Disk, for code: ErasureCode, _ cluster: LiveCluster,
+        _ disk: ClusterView.Disk, for kind: GroupClass, _ cluster: LiveCluster,
         _ context: MasterContext
     ) -> Bool {
-        cluster.takesShards(disk, context)
-            && disk.hasRoom(for: min(UInt64(Limits.chunk / code.data), disk.capacity / 100))
+        disk.has(kind.medium) && cluster.takesShards(disk, context)
+            && disk.hasRoom(for: min(UInt64(Limits.chunk / kind.code.data), disk.capacity / 100))
     }
 
     // MARK: Opening groups
@@ -104,70 +111,79 @@ struct GroupAllocator: Sendable {
             $0.columns.allSatisfy { cluster.sets[$0]?.isServing == true }
         }
         guard isStarted || context.now >= starting.until else { return }
-        let codes = context.metadata.tree.volumes.codes
-        nextRun = context.now + Self.pause * Int64(max(1, codes.count / 2))
-        (open, obstacles) = (open.filter { codes.contains($0.key) }, [:])
-        for code in codes { openGroups(of: code, cluster, &context) }
+        let classes = context.metadata.tree.volumes.groupClasses
+        let isIdle =
+            obstacles.isEmpty && context.metadata.tree.stripes.encodings.isEmpty
+            && Set(classes) == Set(open.keys)
+        guard !isIdle || context.now >= nextIdleRun else { return }
+        nextRun = context.now + Self.pause * Int64(max(1, classes.count / 2))
+        nextIdleRun = context.now + Self.idlePause * Int64(cluster.disks.count)
+        (open, obstacles) = (open.filter { classes.contains($0.key) }, [:])
+        for kind in classes { openGroups(of: kind, cluster, &context) }
         starting.groups = []
     }
 
     private mutating func openGroups(
-        of code: ErasureCode, _ cluster: LiveCluster, _ context: inout MasterContext
+        of kind: GroupClass, _ cluster: LiveCluster, _ context: inout MasterContext
     ) {
-        var (kept, counts) = ([SetID](), [DiskID: Int]())
+        var (kept, counts) = (Set<SetID>(), [DiskID: Int]())
         func keep(_ id: SetID, _ context: MasterContext) {
-            guard context.metadata.tree.stripes[id]?.code == code,
+            guard context.metadata.tree.stripes[id].map(context.metadata.groupClass) == kind,
                 let disks = usableDisks(of: id, cluster, context)
             else { return }
-            kept.append(id)
+            kept.insert(id)
             for disk in disks { counts[disk.id, default: 0] += 1 }
         }
         func lacks(_ disk: DiskID) -> Bool { counts[disk] ?? 0 < Limits.openSetsPerDisk }
-        for id in Set((open[code] ?? []) + starting.groups).sorted() { keep(id, context) }
+        for id in Set((open[kind] ?? []) + starting.groups).sorted() { keep(id, context) }
         let eligible = cluster.views.cell.disks.filter {
-            Self.isEligible($0, for: code, cluster, context)
+            Self.isEligible($0, for: kind, cluster, context)
         }.map(\.id)
         var (random, created, fits) = (context.random, 0, true)
+        let examined = max(1, cluster.disks.count * kind.code.width)
+        let most = min(Self.groupsPerRun, 1 + Self.examinedDisks / examined)
         for disk in eligible.filter(lacks).shuffled(using: &random) {
             for id in reusable.next(on: disk, limit: 8 * Self.draws) where lacks(disk) {
                 if !kept.contains(id) { keep(id, context) }
             }
-            guard lacks(disk), created < Self.groupsPerRun, fits else { continue }
+            guard lacks(disk), created < most, fits else { continue }
             let disks = newDisks(
-                code, including: disk, &random, cluster, context, isPreferred: lacks)
+                kind, including: disk, &random, cluster, context, isPreferred: lacks)
             fits = disks != nil
             guard let disks else { continue }
             for member in disks { counts[member, default: 0] += 1 }
-            context.submit(.createGroup(code, disks, replacing: nil), for: .createGroup)
+            context.submit(.createGroup(kind, disks, replacing: nil), for: .createGroup)
             created += 1
         }
-        (open[code], context.random) = (kept, random)
+        (open[kind], context.random) = (kept.sorted(), random)
         guard created == 0,
-            choose(code, length: UInt32(Limits.replicatedChunk), random: &random, cluster, context)
+            choose(kind, length: UInt32(Limits.replicatedChunk), random: &random, cluster, context)
                 == nil
         else { return }
-        obstacles[code] = Self.wouldFit(code, cluster) ? .full : .tooFewDisks
+        obstacles[kind] = Self.wouldFit(kind, cluster) ? .full : .tooFewDisks
     }
 
     /// Whether the code would have enough disks if none were full.
-    private static func wouldFit(_ code: ErasureCode, _ cluster: LiveCluster) -> Bool {
+    private static func wouldFit(_ kind: GroupClass, _ cluster: LiveCluster) -> Bool {
         let (view, hosts) = (cluster.views.cell, cluster.views.hosts)
         var counts = hosts.diskCounts.map { _ in 0 }
         for disk in view.disks where view.obstacle(disk.id) ?? .isFull == .isFull {
+            guard disk.has(kind.medium) else { continue }
             if let host = hosts.host(of: disk.server) { counts[host] += 1 }
         }
-        return code.mostShards(onOneOf: counts) != nil
+        return kind.code.mostShards(onOneOf: counts) != nil
     }
 
     /// Fewer distinct lists of disks make it less likely that several failures hit one group.
     private func newDisks(
-        _ code: ErasureCode, including first: DiskID, _ random: inout SeededRandom,
+        _ kind: GroupClass, including first: DiskID, _ random: inout SeededRandom,
         _ cluster: LiveCluster, _ context: MasterContext, isPreferred: (DiskID) -> Bool
     ) -> [DiskID]? {
         func isAllowed(_ disk: ClusterView.Disk) -> Bool {
-            Self.isEligible(disk, for: code, cluster, context)
+            Self.isEligible(disk, for: kind, cluster, context)
         }
-        let (search, view) = (cluster.columnSearch(for: code), cluster.views.cell)
+        let (view, code) = (cluster.views.cell, kind.code)
+        let search = ColumnSearch(kind, in: view, hosts: cluster.views.hosts)
         guard
             let fresh = search.group(
                 including: first, random: &random, isAllowed: isAllowed, isPreferred: isPreferred)

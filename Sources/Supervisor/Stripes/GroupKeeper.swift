@@ -6,7 +6,7 @@
 //   delay
 //   the disk of a running rebuild is full                         the same
 //   a host has two more of its columns than one with room         the same, for one column
-//   it is unused, and replaced, faulty or of no volume's code     ends the group
+//   it is unused, and replaced, faulty or of no volume's class    ends the group
 //
 // Invariant: a group is reviewed after each review of one of its columns, and is polled while it
 // waits for something.
@@ -138,8 +138,11 @@ package struct GroupKeeper: Sendable {
         }
         let isUnused = context.metadata.tree.stripes.isUnused(group)
         let isObsolete =
-            !group.takesStripes || !context.metadata.tree.volumes.codes.contains(group.code)
-        if isUnused, isObsolete || !bad.isEmpty {
+            isUnused
+            && (!group.takesStripes
+                || !context.metadata.tree.volumes.groupClasses.contains(
+                    context.metadata.groupClass(of: group)))
+        if isObsolete || isUnused && !bad.isEmpty {
             if context.metadata.mayEnd(group) { submit(.endGroup(group.key), [], group, &context) }
         } else if !bad.isEmpty, group.takesStripes {
             replace(bad, of: state, cluster, &context)
@@ -148,7 +151,7 @@ package struct GroupKeeper: Sendable {
         }
         let isInOrder =
             missing == 0 && fault.lacksShardsSince == nil && group.takesStripes && bad.isEmpty
-            && fault.crowded == nil && !(isUnused && isObsolete)
+            && fault.crowded == nil && !isObsolete
         record(isInOrder ? nil : fault, of: group.key)
     }
 
@@ -234,7 +237,7 @@ package struct GroupKeeper: Sendable {
     ) -> DiskID? {
         var random = context.random
         defer { context.random = random }
-        return cluster.columnSearch(for: state.group.code).pick(
+        return cluster.columnSearch(for: state.group, context).pick(
             beside: others, random: &random,
             isAllowed: {
                 cluster.takesShards($0, context) && $0.hasRoom(for: state.stored) && isAllowed($0)
@@ -246,7 +249,7 @@ package struct GroupKeeper: Sendable {
     private mutating func spread(
         _ state: GroupState, _ cluster: LiveCluster, _ context: inout MasterContext
     ) -> SetID? {
-        let (search, disks) = (cluster.columnSearch(for: state.group.code), state.disks)
+        let (search, disks) = (cluster.columnSearch(for: state.group, context), state.disks)
         let most = search.crowding(of: disks)
         guard most > 1,
             let position = disks.firstIndex(where: {
@@ -259,9 +262,11 @@ package struct GroupKeeper: Sendable {
             return most > state.group.code.parity ? column : nil
         }
         guard admitSearch(for: state.group) else { return faults[state.group.key]?.crowded }
+        let medium = context.metadata.groupClass(of: state.group).medium
         let better = target(beside: others, for: state, cluster, &context) {
             search.neighbours(of: $0.id, among: others) < most - 1
                 && $0.usedPercent < Limits.nearlyFullPercent
+                && ($0.has(medium) || most > state.group.code.parity)
         }
         guard let better else { return most > state.group.code.parity ? column : nil }
         let isSettled =
@@ -285,7 +290,8 @@ package struct GroupKeeper: Sendable {
         let disks = targets.compactMap(\.self)
         let names = disks.map { cluster.servers.name(of: $0, context) }.joined(separator: ", ")
         if group.stripes > 0 { context.report("group \(group.key): rebuilding shards on \(names)") }
-        submit(.createGroup(group.code, targets, replacing: group.key), disks, group, &context)
+        let groupClass = context.metadata.groupClass(of: group)
+        submit(.createGroup(groupClass, targets, replacing: group.key), disks, group, &context)
     }
 
     private mutating func submit(
@@ -312,20 +318,21 @@ package struct GroupKeeper: Sendable {
     }
 
     package func chooseGroup(
-        _ code: ErasureCode, length: UInt32, random: inout SeededRandom, _ cluster: LiveCluster,
+        _ groupClass: GroupClass, length: UInt32, random: inout SeededRandom,
+        _ cluster: LiveCluster,
         _ context: MasterContext
     ) -> SetID? {
-        allocator.choose(code, length: length, random: &random, cluster, context)
+        allocator.choose(groupClass, length: length, random: &random, cluster, context)
     }
 
-    package func obstacle(for code: ErasureCode) -> CodingObstacle? {
-        allocator.obstacle(for: code)
+    package func obstacle(for groupClass: GroupClass) -> CodingObstacle? {
+        allocator.obstacle(for: groupClass)
     }
 
     /// Whether the stripes of a group could be decoded at its last review.
     package func isReadable(_ group: SetID) -> Bool { !degraded[0].contains(group) }
 
-    /// The facts without the blocked volumes.
+    /// The facts about groups.
     package func facts(_ cluster: LiveCluster, _ context: MasterContext) -> CodingFacts {
         let stripes = context.metadata.tree.stripes
         var facts = CodingFacts()

@@ -16,6 +16,7 @@ struct GroupState {
         var lacksShards = false
         /// No waiting will bring it back.
         var isBroken = false
+        var isGivenUp = false
         var stored: UInt64 = 0
         var chunks: UInt32 = 0
         /// Since when it does not serve.
@@ -50,7 +51,8 @@ struct GroupState {
         GroupStatus(
             id: group.key, code: group.code,
             columns: columns.map {
-                GroupStatus.Column(set: $0.set, disk: $0.disk, isSound: isSound($0))
+                GroupStatus.Column(
+                    set: $0.set, disk: $0.disk, isSound: isSound($0), isGivenUp: $0.isGivenUp)
             },
             stripes: group.stripes, replacement: group.replacement)
     }
@@ -62,6 +64,7 @@ extension GroupState.Column {
         let report = state.primaryReport(context)
         (stored, chunks) = (report?.stored ?? 0, report?.chunks ?? 0)
         isBroken = state.condition.isDamaged || context.metadata.cluster.loss(of: set) != nil
+        isGivenUp = state.configuration.isLost
         isServing = state.isServing && !isBroken
         idleSince = isServing ? nil : context.faults.downSince(disk) ?? state.idleSince
         let shards = context.metadata.tree.stripes.groups(listing: set).reduce(0) {
@@ -77,8 +80,8 @@ extension ClusterView.Disk {
 }
 
 extension LiveCluster {
-    func columnSearch(for code: ErasureCode) -> ColumnSearch {
-        ColumnSearch(code, in: views.cell, hosts: views.hosts)
+    func columnSearch(for group: StripeGroup, _ context: MasterContext) -> ColumnSearch {
+        ColumnSearch(context.metadata.groupClass(of: group), in: views.cell, hosts: views.hosts)
     }
 
     /// Whether the disk can take new shards now.
@@ -94,7 +97,7 @@ extension LiveCluster {
     ) -> Bool {
         context.metadata.tree.stripes.groups(listing: column).allSatisfy { group in
             let others = context.metadata.disks(of: group.columns, except: column)
-            let search = columnSearch(for: group.code)
+            let search = columnSearch(for: group, context)
             return source.map { search.isSubstitute(disk, for: $0, beside: others) }
                 ?? search.admits(disk, beside: others)
         }

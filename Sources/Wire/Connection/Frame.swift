@@ -95,7 +95,14 @@ package struct Frame: Hashable, Sendable {
 
     /// All pieces in one; copied if there are several.
     package var payload: ArraySlice<UInt8> {
-        get { pieces.count <= 1 ? pieces.first ?? [] : Array(pieces.joined())[...] }
+        get {
+            guard pieces.count > 1 else { return pieces.first ?? [] }
+            // `joined` would copy byte by byte.
+            var bytes: [UInt8] = []
+            bytes.reserveCapacity(payloadLength)
+            for piece in pieces { bytes += piece }
+            return bytes[...]
+        }
         set { pieces = newValue.isEmpty ? [] : [newValue] }
     }
     package var payloadLength: Int { pieces.reduce(0) { $0 + $1.count } }

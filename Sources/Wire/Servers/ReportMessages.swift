@@ -146,7 +146,9 @@ package struct ServerReport: Message, Listed {
     package var connections: ConnectionCounts
     /// The version of the fence list that it keeps to.
     package var fences: UInt64
-    /// What a witness knows of the masters' log (M22). It is the payload of the frame.
+    /// The medium that the server has detected, and what a witness knows of the masters' log (M22).
+    /// They are the payload of the frame, which is empty if both have their defaults.
+    package var medium = Medium.ssd
     package var mark: LogMark?
 
     /// All fields at once.
@@ -181,14 +183,21 @@ package struct ServerReport: Message, Listed {
         Field("version of its fences", \.fences, .integer),
         Field("ends of files that it found", \.ends, .list(.other("cut order"), atMost: 4_096)))
 
-    package var payloads: [ArraySlice<UInt8>] { mark.map { [$0.sealed[...]] } ?? [] }
+    package var payloads: [ArraySlice<UInt8>] {
+        medium == .ssd && mark == nil ? [] : [[medium.rawValue] + (mark?.sealed ?? [])]
+    }
 
     package init(from reader: inout ByteReader, payload: inout ByteReader) throws(DecodeError) {
         try self.init(from: &reader)
+        try read(payload: &payload)
+    }
+
+    private mutating func read(payload: inout ByteReader) throws(DecodeError) {
+        if payload.remaining > 0 { medium = try payload.get() }
         if payload.remaining > 0 { mark = try LogMark(sealed: payload.take(payload.remaining)) }
     }
 
-    /// Decodes only the fields before the list of sets, and the mark.
+    /// Decodes only the fields before the list of sets, and the payload.
     package init(headingOf frame: Frame) throws(DecodeError) {
         var reader = ByteReader(frame.head)
         self.init(
@@ -196,7 +205,8 @@ package struct ServerReport: Message, Listed {
             rack: try reader.readString(bound: 300), address: try PeerAddress(from: &reader),
             disks: try reader.readList(bound: 64, DiskReport.init(from:)), sets: [], dropped: [],
             cut: [])
-        if frame.payloadLength > 0 { mark = try LogMark(sealed: frame.payload) }
+        var payload = ByteReader(frame.payload)
+        try read(payload: &payload)
     }
 }
 

@@ -1,8 +1,8 @@
-// The leader's reports on erasure coding. They require `Feature.coding`.
+// The leader's reports on erasure coding and media. They require `Feature.coding`.
 
 package import Base
 
-/// Why no group of a code takes new stripes.
+/// Why no group or set of a volume's class takes its data.
 package enum CodingObstacle: UInt8, CaseIterable, Coded {
     /// Too few hosts or disks are up, and neither drained nor in maintenance.
     case tooFewDisks = 1
@@ -12,24 +12,22 @@ package enum CodingObstacle: UInt8, CaseIterable, Coded {
 package struct VolumeCodingStatus: Hashable, Listed {
     package var volume: VolumeID
     package var options: CodingOptions
-    /// The own or inherited values.
-    package var code: ErasureCode?
-    package var coldAfterSeconds: UInt32
+    /// The same with the inherited values.
+    package var effective: CodingOptions
     /// The length of the coded layers, including those of nested volumes.
     package var codedBytes: UInt64
-    /// Nil unless cold data is waiting.
+    /// Nil unless data is waiting.
     package var obstacle: CodingObstacle?
 
     package init(
-        volume: VolumeID, options: CodingOptions, code: ErasureCode?, coldAfterSeconds: UInt32,
+        volume: VolumeID, options: CodingOptions, effective: CodingOptions,
         codedBytes: UInt64, obstacle: CodingObstacle?
     ) {
-        (self.volume, self.options, self.code) = (volume, options, code)
-        (self.coldAfterSeconds, self.codedBytes) = (coldAfterSeconds, codedBytes)
-        self.obstacle = obstacle
+        (self.volume, self.options, self.effective) = (volume, options, effective)
+        (self.codedBytes, self.obstacle) = (codedBytes, obstacle)
     }
     package static let fields = Fields(
-        Self.init, Field(\.volume), Field(\.options), Field(\.code), Field(\.coldAfterSeconds),
+        Self.init, Field(\.volume), Field(\.options), Field(\.effective),
         Field(\.codedBytes), Field(\.obstacle))
 }
 
@@ -59,8 +57,8 @@ package struct DeletionProgress: Hashable, Listed {
 package struct CodingReport: Hashable, Listed {
     /// The cell has had a code, and refuses older releases.
     package var isEnabled: Bool
-    /// The number of disks of each host that a new code could use.
-    package var hosts: [UInt32]
+    /// For each host, the media of the disks that new data could use.
+    package var hosts: [[Medium]]
     /// The cell is on one machine, so each chunk server counts as a host.
     package var countsServers: Bool
     package var cellGoal: UInt8
@@ -68,7 +66,7 @@ package struct CodingReport: Hashable, Listed {
     package var volumes: [VolumeCodingStatus]
 
     package init(
-        isEnabled: Bool, hosts: [UInt32], countsServers: Bool, cellGoal: UInt8,
+        isEnabled: Bool, hosts: [[Medium]], countsServers: Bool, cellGoal: UInt8,
         deletions: DeletionProgress, volumes: [VolumeCodingStatus]
     ) {
         (self.isEnabled, self.hosts, self.countsServers) = (isEnabled, hosts, countsServers)
@@ -87,11 +85,14 @@ package struct GroupStatus: Hashable, Listed {
         package var disk: DiskID
         /// It is up and undamaged, and has all its shards.
         package var isSound: Bool
+        /// An operator has given up all its shards.
+        package var isGivenUp: Bool
 
-        package init(set: SetID, disk: DiskID, isSound: Bool) {
-            (self.set, self.disk, self.isSound) = (set, disk, isSound)
+        package init(set: SetID, disk: DiskID, isSound: Bool, isGivenUp: Bool = false) {
+            (self.set, self.disk, self.isSound, self.isGivenUp) = (set, disk, isSound, isGivenUp)
         }
-        package static let fields = Fields(Self.init, Field(\.set), Field(\.disk), Field(\.isSound))
+        package static let fields = Fields(
+            Self.init, Field(\.set), Field(\.disk), Field(\.isSound), Field(\.isGivenUp))
     }
     /// The most sets in one query.
     package static let page = 256
@@ -115,12 +116,16 @@ package struct GroupStatus: Hashable, Listed {
         columns.count { $0.isSound && !disks.contains($0.disk) } - code.data
     }
 
+    package func isUndecodable(without disks: Set<DiskID> = []) -> Bool {
+        stripes > 0 && spare(without: disks) < 0
+    }
+
     package static let fields = Fields(
         Self.init, Field(\.id), Field(\.code), Field(\.columns, atMost: 16), Field(\.stripes),
         Field(\.replacement))
 }
 
-/// The totals of all stripes, for `status` and `health`.
+/// The totals of all stripes and the media of the disks, for `status` and `health`.
 package struct CodingFacts: Hashable, Coded {
     package struct BlockedVolume: Hashable, Listed {
         package var path: [UInt8]
@@ -149,17 +154,26 @@ package struct CodingFacts: Hashable, Coded {
     package var blocked: [BlockedVolume] = []
     /// The columns of a restored cell stay until `meta discard`.
     package var keepsGroups = false
+    /// All other disks are `ssd`.
+    package var hardDisks: Set<DiskID> = []
+    /// Some set asks for a medium.
+    package var separatesMedia = false
+    /// Sets and columns that have data on another medium than their own.
+    package var foreign: [SetID] = []
 
     package init() {}
 
     package func encode(into writer: inout ByteWriter) {
         writer.put(isEnabled, countsServers, codedBytes, rebuildBytes, degradedCount)
         writer.put(degraded, crowded, blocked, keepsGroups)
+        writer.put(hardDisks.sorted(), separatesMedia, foreign)
     }
     package init(from reader: inout ByteReader) throws(DecodeError) {
         (isEnabled, countsServers) = try (reader.get(), reader.get())
         (codedBytes, rebuildBytes, degradedCount) = try (reader.get(), reader.get(), reader.get())
         (degraded, crowded) = try (reader.get(atMost: Self.limit), reader.get(atMost: Self.limit))
         (blocked, keepsGroups) = try (reader.get(atMost: Self.limit), reader.get())
+        hardDisks = Set(try reader.get() as [DiskID])
+        (separatesMedia, foreign) = try (reader.get(), reader.get(atMost: Self.limit))
     }
 }

@@ -1,4 +1,4 @@
-// `martlet chunkserver list|drain|undrain|remove|can-stop`.
+// `martlet chunkserver list|drain|undrain|remove|can-stop|media`.
 
 import ArgumentParser
 import Base
@@ -143,5 +143,33 @@ struct ChunkServerCanStop: ParsableCommand {
         if json { print(report.json.encoded(indented: true)) }
         if let problem = report.problem { throw MartletError(.refusedAsUnsafe, "no: " + problem) }
         if !json { print("yes: reads and writes continue without \(report.servers.names)") }
+    }
+}
+
+struct ChunkServerMedia: ParsableCommand {
+    static let configuration = CommandConfiguration(
+        commandName: "media", abstract: "Set the medium of disks, instead of the detected one.",
+        usage: "martlet chunkserver media <servers> ... ssd|hdd",
+        discussion: """
+            Data whose volume asks for the former medium then moves to other disks. `martlet \
+            chunkserver list` shows the media.
+            """)
+
+    @Argument(help: "Chunk server names or IDs, and then ssd or hdd. NAME/2 selects one disk.")
+    var servers: [String]
+    @OptionGroup var cell: CellOptions
+
+    mutating func run() throws {
+        guard let medium = servers.last.flatMap(Medium.init(named:)), servers.count > 1 else {
+            throw MartletError(.usage, "give chunk servers and then a medium: NAME... ssd|hdd")
+        }
+        let admin = try cell.admin("chunkserver media")
+        defer { admin.close() }
+        let chosen = try admin.overview(with: []).servers(named: servers.dropLast())
+        let changes = chosen.flatMap(\.disks).map {
+            Operation.setMedium($0.disk, medium, isDetected: false)
+        }
+        try admin.perform(.together(changes, isForced: false), chosen.names)
+        print("\(medium): \(chosen.names)")
     }
 }

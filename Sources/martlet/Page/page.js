@@ -208,7 +208,7 @@ const pages = {
         make("a", { href: "#/servers/" + encodeURIComponent(server.name) }, server.name), " ",
         make("span", { class: server.up ? "good" : "bad" }, server.up ? "● up" : "○ down for " + server.silent_seconds + " s"),
         usageBar(percent(used, capacity)),
-        make("div", { class: "faint" }, bytes(used) + " of " + bytes(capacity)),
+        make("div", { class: "faint" }, bytes(used) + " of " + bytes(capacity) + (server.medium ? ", " + server.medium : "")),
         now && server.up ? make("div", { class: "faint" }, count(now.requests_per_second) + " requests/s, in " + bytes(now.received_per_second || 0) + "/s, sync " + milliseconds(now.sync_p99_ms)) : null));
     }
     for (const master of status.masters) {
@@ -273,8 +273,9 @@ const pages = {
             : card("coded", bytes(volume.coded_bytes), note(volume.code === null ? "no code" : volume.code + " after " + duration(volume.cold_after_seconds))),
           card("deleted files", count(volume.deleted_files), note(bytes(volume.deleted_bytes))), volume.mirror && mirrorCard(volume.mirror)),
         make("h2", {}, "Settings"),
-        table(["state", "goal", "schedule", "deleted files are kept", "snapshot directory"], [[volume.text,
-          volume.goal + (volume.own_goal === null ? " (inherited)" : ""), schedule(volume), duration(volume.keep_deleted_seconds), volume.snapshot_dir]]),
+        table(["state", "goal", "media", "schedule", "deleted files are kept", "snapshot directory"], [[volume.text,
+          volume.goal + (volume.own_goal === null ? " (inherited)" : ""),
+          volume.media + (volume.code === null ? "" : ", stripes on " + volume.cold_media), schedule(volume), duration(volume.keep_deleted_seconds), volume.snapshot_dir]]),
         make("h2", {}, "Snapshots of " + volume.id),
         table(["name", "taken", "kind", { number: "size" }, { number: "files" }, "holds"], found.snapshots.reverse().map((snapshot) => [
           { wide: link("files", snapshot.id, snapshot.path) }, time(snapshot.time), snapshot.kind,

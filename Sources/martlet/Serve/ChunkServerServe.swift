@@ -18,6 +18,7 @@ struct ChunkServerCommand: ParsableCommand {
         subcommands: [
             ChunkServerServe.self, ChunkServerList.self, ChunkServerDrain.self,
             ChunkServerUndrain.self, ChunkServerRemove.self, ChunkServerCanStop.self,
+            ChunkServerMedia.self,
         ])
 }
 

@@ -125,7 +125,7 @@ struct VolumeSet: ParsableCommand {
             throw MartletError(
                 .usage,
                 "give at least one of --size, --files, --metadata, --goal, --code, --cold-after, "
-                    + "--keep-deleted, --snapshot-dir")
+                    + "--media, --cold-media, --keep-deleted, --snapshot-dir")
         }
         try options.check()
         try cell.withVolumes("volume set") { service in

@@ -23,6 +23,10 @@ struct VolumeOptions: ParsableArguments {
     var code: String?
     @Option(help: "How long a file must be unchanged to be coded, or `inherit`. Default: 1h.")
     var coldAfter: String?
+    @Option(help: "The disks for replicas: `ssd`, `hdd`, `any` or `inherit`.")
+    var media: String?
+    @Option(help: "The disks for stripes, with the same values. Default: those of --media.")
+    var coldMedia: String?
     @Option(help: "How long deleted files are kept, such as 7d or 0, or `inherit`. Default: 1d.")
     var keepDeleted: String?
     @Option(help: "The name of the hidden directory of snapshots. Default: .snapshots.")
@@ -32,7 +36,8 @@ struct VolumeOptions: ParsableArguments {
     private var arguments: [String] {
         let all: [(String, String?)] = [
             ("size", size), ("files", files), ("metadata", metadata), ("goal", goal),
-            ("code", code), ("cold-after", coldAfter), ("keep-deleted", keepDeleted),
+            ("code", code), ("cold-after", coldAfter), ("media", media), ("cold-media", coldMedia),
+            ("keep-deleted", keepDeleted),
             ("snapshot-dir", snapshotDir),
         ]
         return all.compactMap { name, value in value.map { "--\(name) \($0.shellQuoted)" } }
@@ -79,36 +84,50 @@ struct VolumeOptions: ParsableArguments {
                 + effect)
     }
 
-    /// Refuses a code that does not fit the cell, and asks before one that has a cost. `volume` is
-    /// nil if it does not exist yet.
+    /// Refuses a code or a medium that does not fit the cell, and asks before a code that has a
+    /// cost. `volume` is nil if it does not exist yet.
     func reviewCode(
         of volume: VolumeStatus?, at path: RemotePath, _ service: VolumeService, isConfirmed: Bool
     ) throws(MartletError) {
-        guard code != nil || coldAfter != nil else { return }
+        let isGiven = code ?? coldAfter ?? media ?? coldMedia != nil
+        guard isGiven || goal != nil else { return }
         guard let cell = try service.coding(of: volume.map { [$0.volume.id] } ?? []) else {
-            throw .olderMasters
+            if isGiven { throw .olderMasters }
+            return
         }
-        guard let new = try applied(to: CodingOptions()).ownCode,
-            new != cell.volumes.first?.options.ownCode
+        let (old, outer) = (
+            cell.volumes.first?.options ?? CodingOptions(), try service.enclosingVolume(of: path)
+        )
+        let own = goal == nil ? volume?.goal : goal.flatMap { UInt8($0) }
+        let replicas = Redundancy(stored: own ?? outer?.goal ?? cell.cellGoal)
+        guard
+            let choice = try service.check(
+                applied(to: old), replacing: old, in: outer?.volume.id ?? .none, goal: replicas,
+                isNewGoal: goal != nil && replicas.members != Int(volume?.goal ?? 0))
         else { return }
-        let choice = try CodeChoice(new, in: cell)
-        guard cell.isEnabled || service.fileSystem.ownKey == nil else {
+        guard !choice.isFirst || service.fileSystem.ownKey == nil else {
             throw MartletError(.denied, "the first code of a cell needs the cell's key")
         }
-        let own = goal == nil ? volume.map { Int($0.goal) } : goal.flatMap { Int($0) }
-        let inherited = Int(try service.enclosingGoal(of: path) ?? cell.cellGoal)
-        let weakness = choice.warning(against: Redundancy(members: own ?? inherited))
+        let weakness = choice.warning(against: replicas)
         let upgrade = "after its first code, the cell refuses older releases of Martlet for good"
-        guard isConfirmed || weakness == nil && cell.isEnabled else {
+        guard isConfirmed || weakness == nil && !choice.isFirst else {
             return try confirm(
-                (weakness ?? choice.survival) + (cell.isEnabled ? "" : "; " + upgrade))
+                (weakness ?? choice.survival) + (choice.isFirst ? "; " + upgrade : ""))
         }
         Warnings.report(weakness ?? choice.survival)
     }
 
     fileprivate func applied(to old: CodingOptions) throws(MartletError) -> CodingOptions {
+        func option(_ name: CodingOptions.Name) -> (label: String, value: String?) {
+            switch name {
+            case .code: ("--code", code)
+            case .coldAfter: ("--cold-after", coldAfter)
+            case .media: ("--media", media)
+            case .coldMedia: ("--cold-media", coldMedia)
+            }
+        }
         var options = old
-        try options.apply(code: code, coldAfter: coldAfter, names: ("--code", "--cold-after"))
+        try options.apply({ option($0).value }, label: { option($0).label })
         return options
     }
 
@@ -153,12 +172,12 @@ struct VolumeOptions: ParsableArguments {
 }
 
 extension VolumeService {
-    /// The goal of the volume around a path, which need not exist.
-    fileprivate func enclosingGoal(of path: RemotePath) throws(MartletError) -> UInt8? {
+    /// The volume around a path, which need not exist.
+    fileprivate func enclosingVolume(of path: RemotePath) throws(MartletError) -> VolumeStatus? {
         for count in (0..<path.names.count).reversed() {
             do throws(MartletError) {
                 let parent = try resolve(RemotePath(names: Array(path.names.prefix(count))))
-                return try status(of: parent.volume)?.goal
+                return try status(of: parent.volume)
             } catch {
                 guard error.status == .notFound else { throw error }
             }
@@ -179,7 +198,7 @@ extension VolumeService {
         if options.metadata != nil, limit != volume.volume.supplement.metadataLimit {
             changes.append(("--metadata", .limitMetadata(id, limit)))
         }
-        if coding != oldCoding { changes.append(("--code, --cold-after", .setCoding(id, coding))) }
+        if coding != oldCoding { changes.append(("the code and media", .setCoding(id, coding))) }
         for (index, (_, change)) in changes.enumerated() {
             do throws(MartletError) {
                 try perform(change, volume.path.name)
@@ -196,6 +215,9 @@ extension VolumeService {
                 "existing snapshots keep their goal. If the new goal is higher, up to "
                     + "\(Amounts.human(changed.used.bytes)) of files are stored a second time "
                     + "until those snapshots are removed")
+        }
+        if coding.medium != oldCoding.medium, changed.snapshots > 0 {
+            Warnings.report("existing snapshots keep their replicas on the present disks")
         }
         print(try VolumeReport(self, [changed]), asJSON: asJSON)
     }

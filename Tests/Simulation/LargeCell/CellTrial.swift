@@ -164,7 +164,7 @@ package final class CellTrial {
         let shape = cell.shape
         let host = shape.disks(of: shape.hosts)
         let threshold = shape.diskCapacity / 100 * UInt64(Limits.balancePercent)
-        let perDisk = shape.bytes * UInt64(CellShape.goal) / UInt64(shape.disks) - threshold
+        let perDisk = shape.bytesPerDisk - threshold
         let bytes = perDisk * UInt64(shape.disks) / UInt64(shape.hosts + 1)
         func stored() -> UInt64 { host.reduce(0) { $0 + cell.replicas.used($1) } }
         cell.start(host, after: .zero, within: Self.startSpread)

@@ -44,7 +44,10 @@ struct InitialMetadata {
         }
         session = opened
         try addSets(layout)
-        if shape.volumes > 0 { try apply(.raise(format: Feature.newestFormat)) }
+        if shape.volumes > 0 || shape.code != nil {
+            try apply(.raise(format: Feature.newestFormat))
+        }
+        if let code = shape.code { try addStripes(shape, code, through: layout[0].set) }
         for index in 0..<shape.volumes { try addTenant(named: "tenant-\(index)") }
         try addFiles(shape.files, in: layout)
         for tenant in tenants { try apply(.scheduledSnapshot(tenant.volume, identity: tenant.key)) }
@@ -98,7 +101,7 @@ struct InitialMetadata {
         }
     }
 
-    private mutating func create(
+    mutating func create(
         _ kind: FileKind, in parent: InodeID, _ name: [UInt8], set: SetID? = nil
     ) throws(CellFailure) -> InodeID {
         let creation = Creation(parent: parent, name: name, kind: kind, mode: 0o755, set: set)
@@ -109,17 +112,17 @@ struct InitialMetadata {
     }
 
     @discardableResult
-    private mutating func request(_ change: Change) throws(CellFailure) -> Outcome {
+    mutating func request(_ change: Change) throws(CellFailure) -> Outcome {
         number = number.next
         return try apply(.client(session, number: number, firstIncomplete: number, change))
     }
 
     @discardableResult
-    private mutating func apply(_ action: Command.Action) throws(CellFailure) -> Outcome {
+    mutating func apply(_ action: Command.Action) throws(CellFailure) -> Outcome {
         let command = Command(time: CellShape.startTime, action: action)
         let outcome = state.apply(command, slot: Slot(rawValue: 1))
         switch outcome {
-        case .done, .set, .session, .created, .layout: return outcome
+        case .done, .set, .session, .created, .layout, .encoding, .extended: return outcome
         default: throw CellFailure("the initial state refuses \(action): \(outcome)")
         }
     }

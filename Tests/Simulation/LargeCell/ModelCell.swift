@@ -57,7 +57,7 @@ final class ModelCell {
         // The leader creates open sets after the disks have had time to register.
         try network.run(for: .seconds(4))
         try waitUntilHealthy()
-        if !tenants.isEmpty { addWorkers() }
+        if !tenants.isEmpty || shape.code != nil { addWorkers() }
         try addWriters(options.writers)
     }
 
@@ -107,8 +107,11 @@ final class ModelCell {
     }
 
     private func addWorkers() {
-        let hosts = (0...shape.hosts).map { disks[shape.disks(of: $0).lowerBound] }
-        stagger(hosts.map { ModelWorker(makeClient(), beside: $0, on: network).fetchJobs })
+        // A chunk server of a coded cell runs up to four.
+        let homes = (0...shape.hosts).flatMap {
+            disks[shape.disks(of: $0).prefix(shape.code == nil ? 1 : 4)]
+        }
+        stagger(homes.map { ModelWorker(makeClient(), beside: $0, in: self).fetchJobs })
     }
 
     func wait(
@@ -153,6 +156,11 @@ final class ModelCell {
         let reply = try ask(.admin(.cell(.status(after: ServerID(rawValue: .max)))))
         guard case .cell(.status(let status, _)) = reply else {
             throw CellFailure("the status is \(reply)")
+        }
+        if shape.code != nil, case .cell(.coding(let facts)) = try ask(.admin(.cell(.coding))),
+            facts.degradedCount > 0
+        {
+            return false
         }
         return status.sets.healthy == status.sets.total && replicas.degradedSets == 0
     }

@@ -5,6 +5,7 @@
 //   fill           a learner that still has the data is ready at once; any other is backfilled at
 //                  its share of the slower disk's rate
 //   discard        the replica is emptied
+//   rebuild        a worker's job fills a new column at its share of the slowest of k+1 disks
 //
 // A write takes no time. It needs a serving primary, and all members up and in its epoch.
 
@@ -38,27 +39,36 @@ final class ModelReplicas {
         var copied: UInt64 = 0
         var isReady = false
     }
+    private struct Rebuild {
+        let column: SetID
+        let target: Int
+        let sources: [Int]
+        var left: UInt64
+        let completion: () -> Void
+    }
     /// The start of an epoch takes two durable writes on hard disks.
     private static let epochTime = Interval.milliseconds(40)
     private static let copyStep = Interval.milliseconds(250)
 
     private unowned let network: CellNetwork
-    private let diskRate: UInt64
     /// The replicas of each set, indexed by its identifier.
     private var replicas: [[Replica]] = [[]]
     private var disks: [Disk]
     private var backfills: [SetID: Backfill] = [:]
     /// The sets whose backfill is not ready, in the order in which they began.
     private var copying: [SetID] = []
+    private var rebuilds: [Rebuild] = []
+    private let shape: CellShape
     private var observer: ChangeObserver = { _, _, _ in }
 
     /// The disks of one more host exist, but are empty and down.
     init(_ image: CellImage, on network: CellNetwork) {
         self.network = network
-        diskRate = image.shape.diskRate
+        shape = image.shape
         disks = Array(repeating: Disk(), count: image.shape.disks + image.shape.disksPerHost)
         replicas.reserveCapacity(image.layout.count * 2)
-        for set in image.layout {
+        for set in image.layout + image.shape.columns().joined() {
+            while replicas.count < set.set.rawValue { replicas.append([]) }
             replicas.append(
                 set.members.map { member in
                     let disk = CellShape.index(of: member)
@@ -97,9 +107,11 @@ final class ModelReplicas {
         }
     }
 
-    /// The number of sets that do not serve with all their data on `goal` running disks.
+    /// The number of sets that do not serve with all their data on `goal` running disks. It omits
+    /// groups and columns.
     var degradedSets: Int {
         replicas.dropFirst().count { set in
+            if shape.code != nil, set.count <= 1 { return false }
             let epoch = set.lazy.map(\.epoch).max()
             guard let primary = set.first(where: { $0.isServing && $0.epoch == epoch }) else {
                 return true
@@ -224,6 +236,28 @@ final class ModelReplicas {
         if !copying.contains(order.set) { copying.append(order.set) }
     }
 
+    /// Writes the first missing shard of a stripe.
+    func rebuild(_ old: Stripe, as new: Stripe, completion: @escaping () -> Void) {
+        func home(_ column: SetID) -> Int { Int(replicas[Int(column.rawValue)][0].disk) }
+        guard let column = new.columns.first(where: { !old.columns.contains($0) }) else { return }
+        let sources = old.columns.map(home).filter { disks[$0].isUp }.prefix(old.code.data)
+        rebuilds.append(
+            Rebuild(
+                column: column, target: home(column), sources: Array(sources),
+                left: Limits.setStored / UInt64(shape.stripes), completion: completion))
+    }
+
+    private func advanceRebuilds(budget: UInt64, shares: [UInt64]) {
+        for var job in exchange(&rebuilds, with: []) {
+            let busiest = job.sources.reduce(shares[job.target]) { max($0, shares[$1]) }
+            let bytes = min(job.left, budget / busiest)
+            update(job.column, job.target, isUrgent: false) { $0.stored += bytes }
+            network.meter.addCopied(bytes)
+            job.left -= bytes
+            if job.left > 0 { rebuilds.append(job) } else { job.completion() }
+        }
+    }
+
     private func finishBackfill(_ set: SetID, to target: Int) {
         guard let fill = backfills[set], fill.target == target else { return }
         backfills[set]?.isReady = true
@@ -235,13 +269,15 @@ final class ModelReplicas {
         copying.removeAll { backfills[$0]?.isReady != false }
         let running = copying.map { (set: $0, fill: backfills[$0]!) }
             .filter { disks[$0.fill.target].isUp }
-        guard !running.isEmpty else { return }
+        guard !running.isEmpty || !rebuilds.isEmpty else { return }
         var shares = [UInt64](repeating: 0, count: disks.count)
         for (_, fill) in running {
             shares[fill.source] += 1
             shares[fill.target] += 1
         }
-        let budget = diskRate * UInt64(Self.copyStep.nanoseconds) / 1_000_000_000
+        for job in rebuilds { for disk in job.sources + [job.target] { shares[disk] += 1 } }
+        let budget = shape.diskRate * UInt64(Self.copyStep.nanoseconds) / 1_000_000_000
+        advanceRebuilds(budget: budget, shares: shares)
         for (set, fill) in running {
             let missing = replica(set, fill.source).stored - replica(set, fill.target).stored
             let bytes = min(missing, budget / max(shares[fill.source], shares[fill.target]))

@@ -1,5 +1,5 @@
 // The layer worker of a modelled host. It asks for jobs at the pace of `LayerWorker`, and commits
-// each merge without copying blocks. No chain of the model is deep enough to need flattening.
+// each merge without copying blocks. No chain of the model needs flattening or encoding.
 
 import Base
 import Wire
@@ -11,12 +11,13 @@ final class ModelWorker {
     private let client: ModelClient
     /// The worker rests while this disk of its host is down.
     private let disk: ModelDisk
+    private let replicas: ModelReplicas
     private unowned let network: CellNetwork
     private var pause = ModelWorker.idlePause.first
 
-    init(_ client: ModelClient, beside disk: ModelDisk, on network: CellNetwork) {
-        (self.client, self.disk) = (client, disk)
-        self.network = network
+    init(_ client: ModelClient, beside disk: ModelDisk, in cell: ModelCell) {
+        (self.client, self.disk, replicas) = (client, disk, cell.replicas)
+        network = cell.network
     }
 
     func fetchJobs() {
@@ -36,6 +37,15 @@ final class ModelWorker {
         pause = Self.idlePause.first
         guard client.session != .none else {
             return client.openSession { self.perform(jobs) }
+        }
+        if case .rebuild(let layer, let target) = job, let old = layer.stripe,
+            let new = target.stripe
+        {
+            let stored = StoredStripe(
+                layer: layer.chunk, stripe: new.id, group: target.set, numbers: [])
+            return replicas.rebuild(old, as: new) { [self] in
+                client.change(.volume(.moveStripe(stored))) { _ in self.perform(jobs.dropFirst()) }
+            }
         }
         guard case .merge(let layers, let next) = job, let target = layers.first else {
             return client.fail("perform a job", job)

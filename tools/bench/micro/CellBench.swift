@@ -8,10 +8,12 @@ import Simulation
 struct CellBench {
     static let usage = """
         bench cell [A|B] [--hosts N] [--disks N] [--sets N] [--clients N] [--disk-rate MB/S] \
-        [--volumes N] [--writers N] [--files N] [--window SECONDS] [--log] [EVENT…]
-          EVENT: \((CellTrialEvent.allCases.map(\.rawValue) + [commands]).joined(separator: ", "))
+        [--volumes N] [--writers N] [--files N] [--code K+M [--stripes N]] [--window SECONDS] \
+        [--log] [EVENT…]
+          EVENT: \((CellTrialEvent.allCases.map(\.rawValue) + extras).joined(separator: ", "))
         """
     private static let commands = "commands"
+    private static let extras = [commands, "memory"]
 
     private var shape = CellShape.a
     private var options = CellOptions()
@@ -25,9 +27,12 @@ struct CellBench {
                 let size: CellShape = word == "A" ? .a : .b
                 (shape.hosts, shape.disksPerHost) = (size.hosts, size.disksPerHost)
                 shape.sets = size.sets
+            case "--code":
+                guard let code = words.popFirst().flatMap(ErasureCode.init) else { return nil }
+                shape.code = code
             case "--log":
                 options.log = { time, line in print("\(Self.text(time - .zero)) \(line)") }
-            case _ where word == Self.commands || CellTrialEvent(rawValue: word) != nil:
+            case _ where Self.extras.contains(word) || CellTrialEvent(rawValue: word) != nil:
                 steps.append(word)
             default:
                 guard let value = words.popFirst().flatMap({ Int($0) }),
@@ -50,6 +55,7 @@ struct CellBench {
         case "--hosts": shape.hosts = value
         case "--disks": shape.disksPerHost = value
         case "--sets": shape.sets = value
+        case "--stripes": shape.stripes = value
         case "--volumes": shape.volumes = value
         case "--files": shape.files = value
         case "--writers": options.writers = value
@@ -66,15 +72,23 @@ struct CellBench {
         print(
             "\(shape.hosts) hosts, \(shape.disks) disks, \(shape.sets) sets, "
                 + "\(shape.bytes / 1_000_000_000_000) TB at goal 3, "
+                + (shape.code.map { "coded as \(shape.groups) groups of \($0), " } ?? "")
                 + "\(shape.volumes) volumes, \(shape.files) small files, \(options.writers) writers"
         )
         let trial: CellTrial
-        do throws(CellFailure) { trial = try CellTrial(shape, options: options) } catch {
+        do throws(CellFailure) {
+            if steps.contains("memory") {
+                let before = Memory().resident
+                try shape.withMetadata { row("metadata", "\(Memory().resident - before) B") }
+                if steps.count == 1 { return true }
+            }
+            trial = try CellTrial(shape, options: options)
+        } catch {
             print("failed: \(error)")
             return false
         }
         var hasPassed = true
-        for step in steps {
+        for step in steps where step != "memory" {
             print("\n\(step)")
             do throws(CellFailure) {
                 if let event = CellTrialEvent(rawValue: step) {

@@ -36,7 +36,7 @@ storageClass:
   name: martlet
   default: false
   reclaimPolicy: Delete
-  # goal, files, keepDeleted, code and coldAfter
+  # goal, files, keepDeleted, code, coldAfter, media and coldMedia
   parameters: {}
   mountOptions: []
 
