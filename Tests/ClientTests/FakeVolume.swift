@@ -37,6 +37,25 @@ extension FakeState {
         volume.frozen[inode]?.remove(at: position + 1)
     }
 
+    /// Freezes the first chunk without a barrier, and stores its blocks elsewhere, like a worker.
+    mutating func encode(_ inode: InodeID) {
+        guard var file = files[inode], let top = file.chunks.removeValue(forKey: 0) else { return }
+        let moved = ChunkID(inode: inode, index: 0, version: .max)
+        for (key, stored) in blocks where key.chunk == top.chunk {
+            blocks[key] = nil
+            blocks[Block(chunk: moved, block: key.block)] = stored.map { old in
+                var new = old
+                new.extent.chunk = moved
+                return new
+            }
+        }
+        let bounds = LayerBounds(
+            truncation: file.truncation, length: UInt32(file.attributes.size), isFrozen: true)
+        volume.frozen[inode] = [ChunkLayer(chunk: moved, set: top.set, bounds: bounds)]
+        file.truncation += 1
+        files[inode] = file
+    }
+
     mutating func check(_ request: WriteRequest) {
         let isFrozen = request.extents.contains { extent in
             volume.stamps[extent.chunk.inode] ?? .none < volume.barrier
@@ -52,6 +71,7 @@ extension FakeCell {
     func apply(_ change: VolumeChange, _ session: SessionID, _ state: inout FakeState) -> Outcome {
         switch change {
         case .acquire(let volume, _, let need):
+            guard state.volume.id != .none else { return .failed(.notFound) }
             guard need.bytes <= state.volume.free else { return .failed(.quota) }
             let isLimited = state.volume.free != .max
             if isLimited { state.volume.free -= need.bytes }

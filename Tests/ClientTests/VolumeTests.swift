@@ -88,6 +88,35 @@ private final class Writer {
         #expect(writer.violations == 0)
     }
 
+    @Test("SEEK_DATA finds the data of a chunk whose replicas were just deleted (V5)")
+    func seekAfterEncoding() throws {
+        let writer = try Writer()
+        let (client, file) = (writer.client, writer.file)
+        writer.cell.state.withLock { _ = $0.files[file.inode]?.attributes.flags.insert(.sparse) }
+        try writer.write(1, at: block, count: block)
+        try client.flush(file)
+        #expect(try client.seek(file, from: 0, toHole: false) == block)
+        writer.cell.state.withLock { $0.encode(file.inode) }
+        #expect(try client.seek(file, from: 0, toHole: false) == block)
+    }
+
+    @Test("An overwrite after the removal of its volume does not go to a frozen chunk (E3)")
+    func overwriteAfterRemoval() throws {
+        let writer = try Writer()
+        try writer.write(1, at: 0, count: 2 * block)
+        try writer.recall(.release) { $0.volume.leases.isEmpty }
+        let inode = writer.file.inode
+        let frozen = try #require(writer.cell.state.withLock { $0.files[inode]?.chunks[0]?.chunk })
+        writer.cell.state.withLock {
+            $0.encode(inode)
+            ($0.volume.id, $0.files[inode]!.attributes.volume) = (.none, .none)
+        }
+        try writer.write(2, at: 0, count: block)
+        try writer.client.flush(writer.file)
+        #expect(try writer.isIntact())
+        #expect(writer.cell.state.withLock { !$0.blocks.keys.contains { $0.chunk == frozen } })
+    }
+
     @Test("A call that waits for the lease does not hold up its return")
     func waitingCall() throws {
         let writer = try Writer()

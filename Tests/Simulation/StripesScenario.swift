@@ -9,6 +9,7 @@ import ClientSessions
 import FileTree
 import Master
 import MasterState
+import Node
 import Store
 import Wire
 
@@ -234,20 +235,37 @@ final class StripesScenario: CodedCell, Scenario, @unchecked Sendable {
         }
     }
 
-    /// Damages a data shard. A read finds that, and the shard is rebuilt.
+    /// A data shard is damaged, or vanishes (E5). It is decoded for a read, and then rebuilt.
     private func rot() {
         encodeAll()
         guard let file = files[0], let node = holders(of: file).first, let old = base(of: file)
         else { return }
-        for place in node.disk.places(of: Array(file.content[5_000..<5_016]))
-            + node.disk.places(of: Array(file.content[5_016..<5_032])).prefix(1)
-        {
-            node.disk.flip(place.file, place.byte, 3)
+        if random.chance(1, of: 2) {
+            delete(old.parts[0], on: node)
+        } else {
+            for place in node.disk.places(of: Array(file.content[5_000..<5_016]))
+                + node.disk.places(of: Array(file.content[5_016..<5_032])).prefix(1)
+            {
+                node.disk.flip(place.file, place.byte, 3)
+            }
         }
         checkContent()
         world.expect("rest", within: .seconds(60)) {
             base(of: file)?.set == old.set ? ["the damaged shard is still in use"] : []
         }
+    }
+
+    /// Gives the disk a deletion order that the log does not have.
+    private func delete(_ shard: ChunkLayer, on node: SimNode) {
+        guard let leader = world.nodes.first(where: { ($0.core as? MasterCore)?.isLeading == true })
+        else { return }
+        let drop = DropOrder(order: 1 << 40, set: shard.set, chunks: [shard.chunk])
+        let orders = ServerOrders(
+            isLeader: true, leader: nil, wantsAllSets: false, configurations: [], drops: [drop],
+            cuts: [])
+        world.hand(.frame(from: leader.peer, orders.frame()), to: node)
+        wait(.milliseconds(500))
+        reached.insert("vanished")
     }
 
     /// Tries a recovery after every deletion. Replaces the masters during an encoding or a rebuild.
