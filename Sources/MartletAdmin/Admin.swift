@@ -151,13 +151,13 @@ package struct Admin: SetSource, Sendable {
         var overview = CellOverview(
             status: status, sets: sets, operations: try operations(),
             facts: try facts(), diagnostics: try diagnostics())
-        overview.coding = try coding()
+        overview.storage = try storage()
         return overview
     }
 
     /// Empty if the leader runs an older release.
-    func coding() throws(MartletError) -> CodingFacts {
-        if case .coding(let facts) = try reply(to: .coding) { facts } else { CodingFacts() }
+    func storage() throws(MartletError) -> StorageFacts {
+        if case .storage(let facts) = try reply(to: .storage) { facts } else { StorageFacts() }
     }
 
     /// Nil if the leader runs an older release.

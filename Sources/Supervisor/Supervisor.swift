@@ -104,7 +104,7 @@ package struct Supervisor: Sendable {
     ) {
         switch action {
         case .registerServer: cluster.forgetServers()
-        case .client(_, _, _, .volume(.setCoding)): cluster.views.forgetHosts()
+        case .client(_, _, _, .volume(.setStorage)): cluster.views.forgetHosts()
         case .listAbsentDisks(let disks):
             cluster.servers.listAbsent(disks)
             cluster.reviews.addAllSets()

@@ -99,11 +99,11 @@ package struct VolumeService: Sendable {
     }
 
     /// Nil if the leader runs an older release.
-    package func coding(of volumes: [VolumeID]) throws(MartletError) -> CodingReport? {
-        var report: CodingReport?
+    package func storage(of volumes: [VolumeID]) throws(MartletError) -> StorageReport? {
+        var report: StorageReport?
         for page in volumes.isEmpty ? [[]] : volumes.batches(of: VolumeQuery.page) {
             do throws(FileError) {
-                guard case .coding(var next) = try fileSystem.ask(.coding(page), cancellation)
+                guard case .storage(var next) = try fileSystem.ask(.storage(page), cancellation)
                 else {
                     throw .io
                 }
@@ -118,8 +118,8 @@ package struct VolumeService: Sendable {
     }
 
     /// The volume's own options. Those of a cell of an older release are empty.
-    package func codingOptions(of volume: VolumeStatus) throws(MartletError) -> CodingOptions {
-        try coding(of: [volume.volume.id])?.volumes.first?.options ?? CodingOptions()
+    package func storageOptions(of volume: VolumeStatus) throws(MartletError) -> StorageOptions {
+        try storage(of: [volume.volume.id])?.volumes.first?.options ?? StorageOptions()
     }
 
     package func resolve(_ path: RemotePath, followLast: Bool = true) throws(MartletError)

@@ -48,7 +48,7 @@ extension Routes {
             do {
                 for capability in request.volumeCapabilities { _ = try Capability(capability) }
                 _ = try VolumeRequest.settings(from: request.parameters)
-                _ = try VolumeRequest.coding(from: request.parameters)
+                _ = try VolumeRequest.storage(from: request.parameters)
             } catch {
                 response.message = "\(error)"
                 return response

@@ -31,8 +31,8 @@ private struct CodedVolume {
                     ServerRecord(id: server, name: "s\(number)", rack: "", address: address),
                     disks: [disk]))
         }
-        let options = CodingOptions(code: code, coldAfterSeconds: 10)
-        #expect(volume.cell.change(.volume(.setCoding(volume.id, options))) == .done)
+        let options = StorageOptions(code: code, coldAfterSeconds: 10)
+        #expect(volume.cell.change(.volume(.setStorage(volume.id, options))) == .done)
         file = volume.cell.create("f", in: volume.root, set: volume.cell.sets[0])
         volume.cell.extend(file, to: 2 << 20)
     }
@@ -125,7 +125,7 @@ private struct CodedVolume {
         #expect(coded.createGroup([nil, 7, nil], replacing: group) != nil)
         let (wide, id) = (try #require(ErasureCode("4+1")), coded.volume.id)
         #expect(
-            coded.change(.setCoding(id, CodingOptions(code: wide)))
+            coded.change(.setStorage(id, StorageOptions(code: wide)))
                 == .refused(Refusal(.codeDoesNotFit, UInt64(wide.rawValue))))
     }
 
@@ -219,8 +219,8 @@ private struct CodedVolume {
         var coded = CodedVolume()
         let layer = try coded.encode().layer
         #expect(JobLeader.allJobs(in: coded.volume.tree).isEmpty)
-        let (id, options) = (coded.volume.id, CodingOptions(code: coded.code, coldMedia: .hdd))
-        #expect(coded.change(.setCoding(id, options)) == .done)
+        let (id, options) = (coded.volume.id, StorageOptions(code: coded.code, coldMedia: .hdd))
+        #expect(coded.change(.setStorage(id, options)) == .done)
         #expect(JobLeader.allJobs(in: coded.volume.tree) == [.encode(layer)])
     }
 
@@ -271,7 +271,7 @@ private struct CodedVolume {
     func media() throws {
         var coded = CodedVolume()
         let (id, file, disk) = (coded.volume.id, coded.file, DiskID(rawValue: 4))
-        #expect(coded.change(.setCoding(id, CodingOptions(media: .ssd))) == .done)
+        #expect(coded.change(.setStorage(id, StorageOptions(media: .ssd))) == .done)
         guard
             case .set(let fast) = coded.cell.run(
                 .createSet(members: [disk], primary: disk, medium: .ssd))

@@ -121,8 +121,8 @@ class CodedCell: StoryScenario, @unchecked Sendable {
 
     func setCode(_ new: ErasureCode?) {
         code = new
-        let options = CodingOptions(code: new.map { $0 }, coldAfterSeconds: 10)
-        perform(admin) { [self] _ in try submit(.setCoding(volume, options)) }
+        let options = StorageOptions(code: new.map { $0 }, coldAfterSeconds: 10)
+        perform(admin) { [self] _ in try submit(.setStorage(volume, options)) }
     }
 
     /// A file just above the size that is coded. It may have a hole.

@@ -19,9 +19,9 @@ extension CodedCell {
         let cold: Medium = warm == .ssd ? .hdd : .ssd
         perform(writer) { [self] _ in try create(2, length: 50_000) }
         code = shape.code
-        let options = CodingOptions(
+        let options = StorageOptions(
             code: shape.code, coldAfterSeconds: 10, media: warm, coldMedia: cold)
-        perform(admin) { [self] _ in try submit(.setCoding(volume, options)) }
+        perform(admin) { [self] _ in try submit(.setStorage(volume, options)) }
         withChaos(FaultKind.usual.filter { $0 != .rot }) {}
         awaitMedia(warm, cold)
         for _ in 0..<2 {

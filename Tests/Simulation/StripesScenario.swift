@@ -367,7 +367,7 @@ final class StripesScenario: CodedCell, Scenario, @unchecked Sendable {
             expect(found == 500_000, "content", "SEEK_DATA returns \(found)")
         }
         code = nil
-        perform(admin) { [self] _ in try submit(.setCoding(volume, CodingOptions())) }
+        perform(admin) { [self] _ in try submit(.setStorage(volume, StorageOptions())) }
         awaitRest()
         perform(admin) { [self] program in
             while try program.files.submit(.remove(volume)) != .done { program.pause(500_000) }

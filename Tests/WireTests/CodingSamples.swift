@@ -8,9 +8,9 @@ extension Samples {
         ErasureCode.all[random.below(ErasureCode.all.count)]
     }
 
-    private mutating func options() -> CodingOptions {
+    private mutating func options() -> StorageOptions {
         let codes: [ErasureCode??] = [.none, .some(nil), code()]
-        return CodingOptions(
+        return StorageOptions(
             code: codes[random.below(3)], coldAfterSeconds: flag() ? 10 : nil,
             media: flag() ? .ssd : nil, coldMedia: flag() ? .some(nil) : .hdd)
     }
@@ -34,7 +34,7 @@ extension Samples {
             number: SetNumber(set: name(), number: name()))
         bypass.stripe = StripeID(rawValue: 9)
         let changes: [VolumeChange] = [
-            .setCoding(name(), options()), .freezeCold(name()),
+            .setStorage(name(), options()), .freezeCold(name()),
             .beginEncoding(chunk(), group: name()), .finishEncoding(stored),
             .cancelEncoding(chunk(), name()), .moveStripe(stored), .bypass(bypass),
         ]
@@ -49,14 +49,14 @@ extension Samples {
                     set: $0.name(), disk: $0.name(), isSound: $0.flag(), isGivenUp: $0.flag())
             },
             stripes: number(), replacement: flag() ? name() : nil)
-        var facts = CodingFacts()
+        var facts = StorageFacts()
         (facts.isEnabled, facts.codedBytes, facts.degraded) = (flag(), number(), [group])
         (facts.hardDisks, facts.separatesMedia, facts.foreign) = ([name()], flag(), [name()])
-        facts.blocked = [CodingFacts.BlockedVolume(path: bytes(), code: code(), obstacle: .full)]
-        let volume = VolumeCodingStatus(
+        facts.blocked = [StorageFacts.BlockedVolume(path: bytes(), code: code(), obstacle: .full)]
+        let volume = VolumeStorage(
             volume: name(), options: options(), effective: options(),
             codedBytes: number(), obstacle: flag() ? .tooFewDisks : nil)
-        let report = CodingReport(
+        let report = StorageReport(
             isEnabled: flag(), hosts: [[.ssd, .hdd], [.hdd]], countsServers: flag(), cellGoal: 3,
             deletions: DeletionProgress(
                 applied: name(), unpinned: name(), hasUnordered: flag(), lastOrder: number(),
@@ -66,8 +66,8 @@ extension Samples {
             .rebuild(codedLayer(), into: codedLayer()),
         ]
         return [
-            .outcome(.encoding(codedLayer(), into: codedLayer())), .cell(.coding(facts)),
-            .cell(.groups([group])), .volume(.coding(report)), .volume(.isInUse(flag())),
+            .outcome(.encoding(codedLayer(), into: codedLayer())), .cell(.storage(facts)),
+            .cell(.groups([group])), .volume(.storage(report)), .volume(.isInUse(flag())),
             .volume(.jobs(jobs, isSweeping: flag())), .volume(.paths([bytes()], next: 7)),
         ]
     }

@@ -37,10 +37,10 @@ extension Volume {
             ("hourly", "\(kept.hourly)"), ("daily", "\(kept.daily)"), ("weekly", "\(kept.weekly)"),
             ("monthly", "\(kept.monthly)"), ("max-age", "\(schedule.maxAgeSeconds)s"),
             ("metadata", supplement.metadataLimit.map(limit)),
-            ("code", coding.code.map { $0?.description ?? "none" }),
-            ("cold-after", coding.coldAfterSeconds.map { "\($0)s" }),
-            ("media", coding.media.map(Medium.text)),
-            ("cold-media", coding.coldMedia.map(Medium.text)),
+            ("code", storage.code.map { $0?.description ?? "none" }),
+            ("cold-after", storage.coldAfterSeconds.map { "\($0)s" }),
+            ("media", storage.media.map(Medium.text)),
+            ("cold-media", storage.coldMedia.map(Medium.text)),
         ]
         return texts.map { ($0, $1 ?? "inherit") }
     }

@@ -159,7 +159,7 @@ package struct Volume: Hashable, Coded {
     package var mirror: MirrorState?
     package var supplement = Supplement()
     /// Log format 5 added these two. The volume's own encoding omits them.
-    package var coding = CodingOptions()
+    package var storage = StorageOptions()
     package var cold = ColdBarriers()
 
     package init(id: VolumeID, root: InodeID, parent: VolumeID) {

@@ -60,7 +60,7 @@ package enum VolumeChange: Hashable, Coded {
     /// Stores the encoded settings of a mirror's source; empty removes them. -> done or refused
     case keepSourceSettings(VolumeID, [UInt8])
     /// -> done or refused
-    case setCoding(VolumeID, CodingOptions)
+    case setStorage(VolumeID, StorageOptions)
     /// Freezes those chunks of a cold file that can become stripes (E2). -> done or refused
     case freezeCold(InodeID)
     /// Opens an attempt to encode a layer. The leader chooses the group. -> encoding or refused
@@ -87,7 +87,8 @@ package enum VolumeChange: Hashable, Coded {
         case .keepSourceSettings: Feature.volumeNotes.format
         case .limitMetadata: Feature.metadataLimits.format
         case .reapplyGoal: Feature.goalChecks.format
-        case .setCoding, .freezeCold, .beginEncoding, .finishEncoding, .cancelEncoding, .moveStripe:
+        case .setStorage, .freezeCold, .beginEncoding, .finishEncoding, .cancelEncoding,
+            .moveStripe:
             Feature.coding.format
         case .bypass(let bypass) where bypass.stripe != .none: Feature.coding.format
         default: Feature.volumes.format
@@ -131,7 +132,7 @@ package enum VolumeChange: Hashable, Coded {
         case .limitMetadata(let volume, let bytes): writer.put(tag: 30, volume, bytes)
         case .cloneContent(let source, let target): writer.put(tag: 31, source, target)
         case .keepSourceSettings(let volume, let bytes): writer.put(tag: 32, volume, bytes)
-        case .setCoding(let volume, let options): writer.put(tag: 33, volume, options)
+        case .setStorage(let volume, let options): writer.put(tag: 33, volume, options)
         case .freezeCold(let inode): writer.put(tag: 34, inode)
         case .beginEncoding(let layer, let group): writer.put(tag: 35, layer, group)
         case .finishEncoding(let stored): writer.put(tag: 36, stored)
@@ -172,7 +173,7 @@ package enum VolumeChange: Hashable, Coded {
         case 32:
             self = try .keepSourceSettings(
                 reader.get(), Array(reader.readBytes(bound: Self.settingsBytes)))
-        case 33: self = try .setCoding(reader.get(), reader.get())
+        case 33: self = try .setStorage(reader.get(), reader.get())
         case 34: self = try .freezeCold(reader.get())
         case 35: self = try .beginEncoding(reader.get(), group: reader.get())
         case 36: self = try .finishEncoding(reader.get())

@@ -106,7 +106,7 @@ package final class Controller: Sendable {
             settings.quota.bytes = try request.capacity.size(holding: content ?? 0)
         }
         let directory = try store.register(request)
-        if !hasJob { try store.convert(directory, settings, request.coding) }
+        if !hasJob { try store.convert(directory, settings, request.storage) }
         guard let source = request.source else {
             // Pods run as any user, and fsGroup is optional.
             try store.service.ensureDirectory(

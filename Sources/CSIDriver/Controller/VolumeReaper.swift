@@ -103,7 +103,7 @@ struct VolumeReaper: Sendable {
             // The removal of a snapshot, or else the next sweep, schedules the volume again.
             if status.snapshots > 0 { return true }
             try store.configure(status) { $0.goal = nil }
-            try store.setCoding(CodingOptions(), of: status)
+            try store.setStorage(StorageOptions(), of: status)
             try store.finish(VolumeConversion(removing: directory.path, service), directory)
         }
         try store.fileSystem.removeDirectory(store.deleted.inode, name)

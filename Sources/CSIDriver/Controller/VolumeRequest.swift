@@ -48,7 +48,7 @@ package enum ContentSource: Hashable, Sendable, CustomStringConvertible {
 
 package struct VolumeRequest: Sendable {
     private static let parameterNames =
-        ["goal", "files", "keepDeleted"] + CodingOptions.Name.allCases.map { "\($0)" }
+        ["goal", "files", "keepDeleted"] + StorageOptions.Name.allCases.map { "\($0)" }
     /// The driver's own directories count against the quota on files.
     private static let minimumFiles: UInt64 = 10
 
@@ -57,14 +57,14 @@ package struct VolumeRequest: Sendable {
     let source: ContentSource?
     /// All settings except the quota on bytes.
     package let settings: VolumeSettings
-    package let coding: CodingOptions
+    package let storage: StorageOptions
 
     package init(
         name: String, capacity: CapacityRange, parameters: [String: String] = [:],
         source: ContentSource? = nil
     ) throws {
         (id, self.capacity, self.source) = (try ObjectID(forName: name), capacity, source)
-        (settings, coding) = try (Self.settings(from: parameters), Self.coding(from: parameters))
+        (settings, storage) = try (Self.settings(from: parameters), Self.storage(from: parameters))
         guard source != .volume(id) else {
             throw DriverError(.invalidArgument, "the volume \(id) cannot be its own source")
         }
@@ -78,14 +78,14 @@ package struct VolumeRequest: Sendable {
             + "files=\(files == .max ? "none" : "\(files)") "
             + "keepDeleted=\(settings.keepDeletedSeconds ?? 0) "
             + "source=\(source?.description ?? "none")"
-            + (coding.code.map { " code=\($0?.description ?? "none")" } ?? "")
-            + (coding.coldAfterSeconds.map { " coldAfter=\($0)" } ?? "")
-            + (coding.media.map { " media=" + Medium.text($0) } ?? "")
-            + (coding.coldMedia.map { " coldMedia=" + Medium.text($0) } ?? "")
+            + (storage.code.map { " code=\($0?.description ?? "none")" } ?? "")
+            + (storage.coldAfterSeconds.map { " coldAfter=\($0)" } ?? "")
+            + (storage.media.map { " media=" + Medium.text($0) } ?? "")
+            + (storage.coldMedia.map { " coldMedia=" + Medium.text($0) } ?? "")
     }
 
-    package static func coding(from parameters: [String: String]) throws -> CodingOptions {
-        var options = CodingOptions()
+    package static func storage(from parameters: [String: String]) throws -> StorageOptions {
+        var options = StorageOptions()
         do throws(MartletError) {
             try options.apply({ parameters["\($0)"] }, label: { "the parameter \($0)" })
         } catch {

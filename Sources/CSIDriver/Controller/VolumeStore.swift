@@ -130,7 +130,9 @@ struct VolumeStore {
     }
 
     /// Makes the directory a volume with these settings.
-    func convert(_ directory: VolumeDirectory, _ settings: VolumeSettings, _ coding: CodingOptions)
+    func convert(
+        _ directory: VolumeDirectory, _ settings: VolumeSettings, _ storage: StorageOptions
+    )
         throws
     {
         if try status(of: directory)?.volume.state != .active {
@@ -138,16 +140,16 @@ struct VolumeStore {
         }
         let status = try service.volume(at: directory.path)
         try configure(status) { $0 = settings }
-        if coding != CodingOptions() { try setCoding(coding, of: status) }
+        if storage != StorageOptions() { try setStorage(storage, of: status) }
     }
 
-    func setCoding(_ options: CodingOptions, of status: VolumeStatus) throws {
-        let old = try service.codingOptions(of: status)
+    func setStorage(_ options: StorageOptions, of status: VolumeStatus) throws {
+        let old = try service.storageOptions(of: status)
         guard old != options else { return }
         let goal = try service.status(of: status.volume.id)?.goal ?? status.goal
         _ = try service.check(
             options, replacing: old, in: status.volume.parent, goal: Redundancy(stored: goal))
-        try service.perform(.setCoding(status.volume.id, options), status.path.name)
+        try service.perform(.setStorage(status.volume.id, options), status.path.name)
     }
 
     func configure(_ status: VolumeStatus, _ change: (inout VolumeSettings) -> Void) throws {

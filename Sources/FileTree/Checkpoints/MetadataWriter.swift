@@ -17,7 +17,7 @@ package enum MetadataItem: UInt8, Comparable {
     case concurrentConversion, conversionVisit, linkConflict
     case predecessor
     case volumeNotes, calendar, absentDisk, elections, archiveChunk
-    case volumeCoding, codingSettings, layerStamp, stripeGroup, stripe, encoding
+    case volumeStorage, codingSettings, layerStamp, stripeGroup, stripe, encoding
     case diskMedium
 
     package static func < (left: Self, right: Self) -> Bool { left.rawValue < right.rawValue }

@@ -124,7 +124,7 @@ extension FileTree {
             }
         }
         for notes in volumes.notes { sum.add(notes.encode) }
-        writer = MetadataWriter(from: .volumeCoding)
+        writer = MetadataWriter(from: .volumeStorage)
         while let stage = writer.stage, stage <= .encoding {
             encoder.encodeNext(of: self, into: &writer)
             guard writer.count > 0 else { continue }

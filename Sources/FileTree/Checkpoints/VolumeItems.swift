@@ -53,11 +53,11 @@ struct VolumeItemEncoder: Sendable {
                 { $0.put($1.key, $1.snapshot.supplement) })
         case .volumeNotes: writer.walk(tree.volumes.notes) { $0.put($1) }
         case .claim: writer.walk(tree.volumes.claims.entries) { $0.put($1) }
-        case .volumeCoding:
+        case .volumeStorage:
             writer.walk(
                 tree.volumes.entries,
-                where: { $0.volume.coding != .init() || $0.volume.cold != .init() },
-                { $0.put($1.key, $1.volume.coding, $1.volume.cold) })
+                where: { $0.volume.storage != .init() || $0.volume.cold != .init() },
+                { $0.put($1.key, $1.volume.storage, $1.volume.cold) })
         case .codingSettings: writer.writeOnce(tree.stripes.settings) { $0.put($1) }
         case .layerStamp:
             guard tree.hasCodes else { return writer.leave(.encoding) }
@@ -132,8 +132,8 @@ extension FileTree {
             let notes: VolumeNotes = try reader.get()
             return volumes[notes.key] != nil && volumes.notes.append(notes)
         case .claim: volumes.claims.insert(try reader.get())
-        case .volumeCoding, .codingSettings, .layerStamp, .stripeGroup, .stripe, .encoding:
-            return try readCoding(item, &reader)
+        case .volumeStorage, .codingSettings, .layerStamp, .stripeGroup, .stripe, .encoding:
+            return try readStorage(item, &reader)
         case .head, .inode, .directory, .name, .target, .attributes, .place, .cuts, .session,
             .reply, .holding, .server, .disk, .set, .operations, .released, .drop, .load,
             .loadedSet, .lock, .reservation, .settings, .facts, .event, .key, .restrictedSession,
@@ -144,15 +144,15 @@ extension FileTree {
         return true
     }
 
-    private mutating func readCoding(_ item: MetadataItem, _ reader: inout ByteReader)
+    private mutating func readStorage(_ item: MetadataItem, _ reader: inout ByteReader)
         throws(DecodeError) -> Bool
     {
-        guard item == .volumeCoding || hasCodes == (item != .codingSettings) else { return false }
+        guard item == .volumeStorage || hasCodes == (item != .codingSettings) else { return false }
         switch item {
-        case .volumeCoding:
-            let (id, options): (VolumeID, CodingOptions) = try (reader.get(), reader.get())
+        case .volumeStorage:
+            let (id, options): (VolumeID, StorageOptions) = try (reader.get(), reader.get())
             let cold: ColdBarriers = try reader.get()
-            volumes.update(id) { ($0.coding, $0.cold) = (options, cold) }
+            volumes.update(id) { ($0.storage, $0.cold) = (options, cold) }
             return volumes[id] != nil && options.isValid
         case .codingSettings: layers.stripes.settings = try StripeTable.Settings(from: &reader)
         case .layerStamp:

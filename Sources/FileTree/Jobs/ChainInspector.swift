@@ -76,7 +76,7 @@ package struct ChainInspector {
             return nil
         }
         let (volume, isShared) = tree.owner(of: chunk)
-        guard let wanted = tree.volumes.coding(of: volume).groupClass,
+        guard let wanted = tree.volumes.storage(of: volume).groupClass,
             wanted != groupClass(of: chunk),
             !isShared || wanted.code.parity >= toleratedLosses(of: chunk)
         else { return nil }
@@ -156,7 +156,7 @@ package struct ChainInspector {
         // An orphan can get a link again.
         guard record.links > 0 else { return work }
         if isCold {
-            let (groups, length) = (tree.volumes.coding(of: record.volume).groupClass, work.length)
+            let (groups, length) = (tree.volumes.storage(of: record.volume).groupClass, work.length)
             work.target = groups.map { .groups($0, length: length) }
             (work.jobs, work.isMoving) = ([.freeze(file, index: index)], true)
             return work

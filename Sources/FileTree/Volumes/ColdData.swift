@@ -4,12 +4,12 @@ package import Base
 
 extension VolumeTable {
     /// The volume's own and inherited options.
-    package func coding(of id: VolumeID) -> CodingOptions {
-        chain(id).reduce(CodingOptions()) { $0.inheriting($1.volume.coding) }
+    package func storage(of id: VolumeID) -> StorageOptions {
+        chain(id).reduce(StorageOptions()) { $0.inheriting($1.volume.storage) }
     }
     /// Nil if the volume keeps all data in replicas.
     package func code(of id: VolumeID) -> ErasureCode? {
-        inherited(id) { $0.coding.code }.flatMap(\.self)
+        inherited(id) { $0.storage.code }.flatMap(\.self)
     }
 
     /// Data of the volume with a lower stamp is cold. Snapshots can refer to a removed volume,
@@ -38,8 +38,10 @@ extension VolumeTable {
     }
 
     /// Whether the options give other classes to the volume, or to one that is nested in it.
-    func movesData(of id: VolumeID, to options: CodingOptions) -> Bool {
-        let (old, new) = (coding(of: id), options.inheriting(coding(of: self[id]?.parent ?? .none)))
+    func movesData(of id: VolumeID, to options: StorageOptions) -> Bool {
+        let (old, new) = (
+            storage(of: id), options.inheriting(storage(of: self[id]?.parent ?? .none))
+        )
         return old.ownCode != new.ownCode || old.medium != new.medium
             || old.coldMedia != new.coldMedia
     }
@@ -57,11 +59,11 @@ extension FileTree {
 
     /// Like a new goal, a new code or medium freezes a file at its next write, and starts a sweep.
     /// A new code also makes all existing data cold.
-    mutating func setCoding(_ options: CodingOptions, of id: VolumeID) throws(Refusal) {
-        guard try active(id).coding != options else { return }
+    mutating func setStorage(_ options: StorageOptions, of id: VolumeID) throws(Refusal) {
+        guard try active(id).storage != options else { return }
         let old = volumes.covered(by: id).map { ($0, volumes.code(of: $0)) }
         if volumes.movesData(of: id, to: options) { try passGoalBarrier(of: id) }
-        changeSettings(of: id) { $0.coding = options }
+        changeSettings(of: id) { $0.storage = options }
         for (inner, code) in old {
             let (new, barrier) = (volumes.code(of: inner), volumes.counters.barrier)
             let due = nextColdBarrier(in: inner)
@@ -74,7 +76,7 @@ extension FileTree {
     }
 
     private func nextColdBarrier(in volume: VolumeID) -> Timestamp {
-        calendar.logTime(of: context.time) + .seconds(Int64(volumes.coding(of: volume).coldAfter))
+        calendar.logTime(of: context.time) + .seconds(Int64(volumes.storage(of: volume).coldAfter))
     }
 
     package mutating func passColdBarrier(of id: VolumeID, at time: Timestamp, format: UInt16)

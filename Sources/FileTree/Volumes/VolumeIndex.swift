@@ -80,9 +80,9 @@ struct VolumeIndex: Sendable {
         }
         add(.snapshot, volume.dueSnapshot(at: Timestamp(nanoseconds: .max))?.since.nanoseconds)
         add(.goal, volume.settings.goal)
-        add(.code, volume.coding.ownCode?.rawValue)
-        add(.medium, volume.coding.medium?.rawValue)
-        add(.coldMedium, volume.coding.coldMedium?.rawValue)
+        add(.code, volume.storage.ownCode?.rawValue)
+        add(.medium, volume.storage.medium?.rawValue)
+        add(.coldMedium, volume.storage.coldMedium?.rawValue)
         if volume.state == .active, volume.cold.remaining > 0 {
             add(.cold, volume.cold.due.nanoseconds)
         }

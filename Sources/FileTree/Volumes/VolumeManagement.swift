@@ -27,7 +27,7 @@ extension FileTree {
         case .limitMetadata(let id, let bytes):
             let new = bytes ?? volumes.metadataLimit(of: volumes[id]?.parent ?? .none)
             return new < volumes.metadataLimit(of: id) ? id : nil
-        case .setCoding(let id, let new): return volumes.movesData(of: id, to: new) ? id : nil
+        case .setStorage(let id, let new): return volumes.movesData(of: id, to: new) ? id : nil
         case .mirror(let id, .some): return volumes[id]?.mirror?.receiver == session ? nil : id
         default: return nil
         }
@@ -203,7 +203,7 @@ extension FileTree {
             changeSettings(of: id) { $0.supplement.metadataLimit = bytes }
         case .keepSourceSettings(let id, let bytes):
             volumes.annotate(try active(id).id) { $0.sourceSettings = bytes }
-        case .setCoding(let id, let options): try setCoding(options, of: id)
+        case .setStorage(let id, let options): try setStorage(options, of: id)
         default: preconditionFailure("not an operator's change")
         }
     }
@@ -229,10 +229,12 @@ extension FileTree {
         guard snapshots.count(of: id) == 0 else { throw Refusal(.hasSnapshots, 0) }
         guard deleted.usage(in: id).files == 0 else { throw Refusal(.hasDeletedFiles, 0) }
         guard volume.settings.goal == nil else { throw Refusal(.hasOwnGoal, 0) }
-        guard !volumes.movesData(of: id, to: CodingOptions()) else { throw Refusal(.hasOwnCode, 0) }
+        guard !volumes.movesData(of: id, to: StorageOptions()) else {
+            throw Refusal(.hasOwnCode, 0)
+        }
         volumes.update(id) {
             ($0.settings, $0.mirror, $0.supplement) = (VolumeSettings(), nil, Volume.Supplement())
-            $0.coding = CodingOptions()
+            $0.storage = StorageOptions()
         }
         beginConversion(of: volume, isRemoval: true)
     }

@@ -272,7 +272,7 @@ extension VolumeChange {
         case .keepSnapshot(_, let name, let origin, let identity):
             return VolumeSnapshot.isName(name) && origin.isValid && identity != 0 ? nil : .invalid
         case .claim(.clone(let place, _, _)?): return nameFault(place.name)
-        case .setCoding(_, let options): return options.isValid ? nil : .invalid
+        case .setStorage(_, let options): return options.isValid ? nil : .invalid
         case .schedule(_, let schedule): return schedule.isWithinLimit ? nil : .invalid
         case .hold(_, let tag, _): return VolumeSnapshot.isName(tag) ? nil : .invalid
         case .configure(_, let settings):

@@ -111,7 +111,9 @@ package struct VolumeTable: Sendable {
     package func setClass(of id: VolumeID) -> SetClass {
         var (goal, media) = (UInt8?.none, Medium??.none)
         for entry in chain(id) {
-            (goal, media) = (goal ?? entry.volume.settings.goal, media ?? entry.volume.coding.media)
+            (goal, media) = (
+                goal ?? entry.volume.settings.goal, media ?? entry.volume.storage.media
+            )
         }
         return SetClass(goal: goal ?? 0, medium: media.flatMap(\.self))
     }

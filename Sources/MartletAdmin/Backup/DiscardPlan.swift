@@ -59,7 +59,7 @@ package struct DiscardPlan {
         // groups that are empty in the dump.
         keepsOrphans =
             !ignoresArchive && (!kept.isEmpty || archives.contains { $0.id.restores > 0 })
-        if try admin.coding().keepsGroups {
+        if try admin.storage().keepsGroups {
             releasesGroups = true
             if keepsOrphans {
                 refuse(

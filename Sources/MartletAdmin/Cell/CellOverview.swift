@@ -14,7 +14,7 @@ package struct CellOverview: Sendable {
     let facts: CellFacts
     /// Empty if the leader runs an older release.
     let diagnostics: CellDiagnostics
-    package var coding = CodingFacts()
+    package var storage = StorageFacts()
     /// Only `martlet health` fetches these.
     package var archive = ArchiveStatus()
     package var gray = GrayFaults()
@@ -188,7 +188,7 @@ package struct CellOverview: Sendable {
         return sets.filter { $0.configuration.members.contains(where: disks.contains) }
     }
 
-    func medium(of disk: DiskID) -> Medium { coding.hardDisks.contains(disk) ? .hdd : .ssd }
+    func medium(of disk: DiskID) -> Medium { storage.hardDisks.contains(disk) ? .hdd : .ssd }
     func medium(of server: ServerStatus) -> String? {
         server.disks.first.map { "\(medium(of: $0.disk))" }
     }
@@ -209,7 +209,7 @@ package struct CellOverview: Sendable {
             sets: [])
         let betweenServers = repair.brokenLinks.filter { $0.from != $0.to }
         view.links = LinkMap(broken: betweenServers.map { ($0.from, $0.to) })
-        view.separatesMedia = coding.separatesMedia
+        view.separatesMedia = storage.separatesMedia
         view.rest(facts.resting.map(\.server), goal: Redundancy(stored: status.goal))
         return view
     }

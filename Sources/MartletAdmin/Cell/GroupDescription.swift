@@ -5,7 +5,7 @@ import MartletKit
 import Placement
 import Wire
 
-extension CodingObstacle {
+extension StorageObstacle {
     var text: String {
         switch self {
         case .tooFewDisks: "too few hosts or disks are available"
@@ -25,7 +25,7 @@ extension CellOverview {
     }
 
     var hostMap: HostMap {
-        HostMap(status.servers.map { ($0.id, $0.address) }, countsServers: coding.countsServers)
+        HostMap(status.servers.map { ($0.id, $0.address) }, countsServers: storage.countsServers)
     }
 
     func state(of group: GroupStatus) -> String {

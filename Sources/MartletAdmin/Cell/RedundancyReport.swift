@@ -21,7 +21,7 @@ struct RedundancyReport {
 
     init(_ overview: CellOverview) {
         let (status, operations) = (overview.status, overview.operations)
-        (degraded, rebuildBytes) = (overview.coding.degradedCount, overview.coding.rebuildBytes)
+        (degraded, rebuildBytes) = (overview.storage.degradedCount, overview.storage.rebuildBytes)
         lacking = status.sets.underReplicated
         waiting = status.sets.waiting
         bytes = operations.repairBytes

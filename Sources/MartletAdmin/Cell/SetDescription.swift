@@ -45,7 +45,7 @@ extension CellOverview {
             case .repair: "adding a replica"
             case .drain where task.from.flatMap({ server(of: $0) }).map(isDraining) == false:
                 "moving the replica off \(from), which "
-                    + (coding.separatesMedia ? "has another medium, or which " : "")
+                    + (storage.separatesMedia ? "has another medium, or which " : "")
                     + "a client cannot reach"
             case .drain: "moving the replica off \(from), which is being drained"
             case .move: "moving the replica off \(from) for a rebalance plan"

@@ -82,7 +82,7 @@ extension CellOverview {
     /// The groups with these identifiers or columns, in ascending order.
     func groups(of ids: [SetID], from source: some SetSource) throws(MartletError) -> [GroupStatus]
     {
-        guard coding.isEnabled else { return [] }
+        guard storage.isEnabled else { return [] }
         var found: [SetID: GroupStatus] = [:]
         for page in ids.batches(of: GroupStatus.page) {
             guard case .groups(let groups)? = try source.reply(to: .groups(page), "groups") else {

@@ -31,7 +31,7 @@ package struct FsckReport: Report {
         checked = try overview.scan(admin)
         let found = Self.findings(overview)
         var left = found
-        let (coding, start) = (overview.coding, BootClock.now())
+        let (storage, start) = (overview.storage, BootClock.now())
         var secondsLeft: Int? {
             repairSeconds.map { max(0, $0 - Int((BootClock.now() - start).wholeSeconds)) }
         }
@@ -49,7 +49,7 @@ package struct FsckReport: Report {
         }
         restore = try RestoreDamage(admin, all: true)
         goals = try GoalFindings(admin.fileSystem, repairSeconds: secondsLeft)
-        stripes = try StripeFindings(coding, admin, repairSeconds: secondsLeft)
+        stripes = try StripeFindings(storage, admin, repairSeconds: secondsLeft)
         (self.found, self.left, self.overview) = (found, left, overview)
         repair = repairSeconds != nil
     }

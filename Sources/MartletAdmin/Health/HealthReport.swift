@@ -56,7 +56,7 @@ package struct HealthReport: PlainReport {
             overview, admin, try DamagedFile.all(overview, admin, withPaths: withPaths),
             try RestoreDamage(admin), Self.shortMasters(overview.status, admin.target),
             withPaths
-                ? try UndecodableFiles(overview.coding, admin, all: false) : UndecodableFiles())
+                ? try UndecodableFiles(overview.storage, admin, all: false) : UndecodableFiles())
     }
 
     /// Judges a cell without damaged records.
@@ -79,7 +79,7 @@ package struct HealthReport: PlainReport {
         // The texts describe the first set of each finding, and count the sets of lost disks.
         let lostDisks = facts.lost.filter { overview.setCount(on: $0) > 0 }
         let overview = try overview.loading(
-            .named(findings.compactMap(\.sets.first) + overview.coding.foreign.prefix(1))
+            .named(findings.compactMap(\.sets.first) + overview.storage.foreign.prefix(1))
                 + lostDisks.map { .disk($0) }, from: source)
         let words = HealthText(
             overview: overview, files: files, restore: restore, undecodable: undecodable)
@@ -207,7 +207,7 @@ extension CellOverview {
                     id: $0.set, conditions: SetConditions(rawValue: $0.conditions),
                     repairWait: $0.repairWait)
             }, unknown: operations.unknownSets)
-        facts.sets += Set(coding.crowded + coding.foreign).map {
+        facts.sets += Set(storage.crowded + storage.foreign).map {
             HealthFacts.FaultySet(id: $0, conditions: .misplaced)
         }
         facts.sets.sort { $0.id < $1.id }

@@ -180,7 +180,7 @@ struct HealthText {
         case .writesFail:
             return "remove files; martlet trash empty; add a chunk server, then run martlet "
                 + "rebalance plan"
-                + (overview.coding.separatesMedia
+                + (overview.storage.separatesMedia
                     ? "; or move a volume off the full medium (martlet volume set --media)" : "")
                 + (overview.archive.restoredFrom == nil
                     ? "" : "; martlet meta discard lists the data that the restore left behind")
@@ -221,9 +221,9 @@ struct HealthText {
             return Self.linkAdvice
                 + "; if others wait for a blocked client, martlet client evict drops its writes"
         case .shardsMissing
-        where overview.coding.degraded.flatMap(\.unsound).allSatisfy(\.isGivenUp):
+        where overview.storage.degraded.flatMap(\.unsound).allSatisfy(\.isGivenUp):
             return "remove or replace the files that martlet fsck lists"
-        case .shardsMissing where overview.coding.degraded.contains(where: { $0.isUndecodable() }):
+        case .shardsMissing where overview.storage.degraded.contains(where: { $0.isUndecodable() }):
             return "start the servers that are down; " + Self.lossAdvice
                 + ", and then remove or replace the files"
         case .shardsMissing:

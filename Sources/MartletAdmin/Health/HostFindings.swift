@@ -21,7 +21,7 @@ extension CellOverview {
         switch code {
         case .releaseRefused:
             releases.filter(\.isRefused).map { release in
-                let feature = coding.isEnabled ? Feature.coding : .volumes
+                let feature = storage.isEnabled ? Feature.coding : .volumes
                 return HealthFault(
                     subjects: [name(of: release)],
                     text: "\(name(of: release)) has protocol \(release.version), but a cell with "

@@ -18,7 +18,7 @@ struct UndecodableFiles {
 
     init() {}
 
-    init(_ facts: CodingFacts, _ admin: Admin, all: Bool) throws(MartletError) {
+    init(_ facts: StorageFacts, _ admin: Admin, all: Bool) throws(MartletError) {
         var cursor: UInt64? = facts.degraded.contains { $0.isUndecodable() } ? 0 : nil
         for _ in 0..<(all ? Int.max : Self.pages) {
             guard let first = cursor else { return }
@@ -38,7 +38,7 @@ struct UndecodableFiles {
 
 struct StripeFindings {
     private let found: UInt64
-    private let facts: CodingFacts
+    private let facts: StorageFacts
     private let files: UndecodableFiles
 
     var isClean: Bool { facts.degradedCount == 0 }
@@ -46,12 +46,12 @@ struct StripeFindings {
     var repaired: Int { Int(found - min(found, facts.degradedCount)) }
 
     /// With `repairSeconds`, waits that long for the rebuilds.
-    init(_ first: CodingFacts, _ admin: Admin, repairSeconds: Int?) throws(MartletError) {
-        var facts = try admin.coding()
+    init(_ first: StorageFacts, _ admin: Admin, repairSeconds: Int?) throws(MartletError) {
+        var facts = try admin.storage()
         for _ in 0..<(repairSeconds ?? 0)
         where facts.degraded.contains(where: { !$0.isUndecodable() }) {
             sleep(1)
-            facts = try admin.coding()
+            facts = try admin.storage()
         }
         (found, self.facts) = (first.degradedCount, facts)
         files = try UndecodableFiles(facts, admin, all: true)
@@ -79,7 +79,7 @@ struct StripeFindings {
 extension CellOverview {
     /// Servers in maintenance are expected to be down.
     private var unplannedGroups: [GroupStatus] {
-        coding.degraded.filter { group in
+        storage.degraded.filter { group in
             group.spare() < 0
                 || group.unsound.contains { server(of: $0.disk).flatMap(maintenanceLeft) == nil }
         }
@@ -89,24 +89,24 @@ extension CellOverview {
     func misplacements(of sets: [SetID]) -> [(cause: String, next: String)] {
         func names(_ ids: [SetID]) -> String { abridged(ids.map { "set \($0)" }) }
         var found: [(cause: String, next: String)] = []
-        let shared = sets.filter { !coding.crowded.contains($0) && !coding.foreign.contains($0) }
+        let shared = sets.filter { !storage.crowded.contains($0) && !storage.foreign.contains($0) }
         if !shared.isEmpty {
             let cause = "share a server, host or rack although another one is available"
             found.append(("replicas of \(names(shared)) \(cause)", "martlet fsck --repair"))
         }
-        if let first = coding.crowded.first {
+        if let first = storage.crowded.first {
             let cause = "lie on a host that has more than its share of their stripes"
             let next =
                 "the leader moves the shards when another host has a disk with room, and no "
                 + "server is in maintenance; martlet explain \(first)"
-            found.append(("the shards of \(names(coding.crowded)) \(cause)", next))
+            found.append(("the shards of \(names(storage.crowded)) \(cause)", next))
         }
-        if let first = coding.foreign.first {
+        if let first = storage.foreign.first {
             let disks = (set(first)?.configuration.members ?? []).map {
                 "\(name(of: $0)) (\(medium(of: $0)))"
             }
             let cause =
-                "\(names(coding.foreign)): data is on another medium than its volume asks for"
+                "\(names(storage.foreign)): data is on another medium than its volume asks for"
                 + (disks.isEmpty ? "" : "; set \(first) is on \(disks.joined(separator: ", "))")
             let next =
                 "the leader moves the data when its medium has a disk with room on a suitable "
@@ -127,12 +127,12 @@ extension CellOverview {
                 HealthFault(
                     subjects: disks + unplannedGroups.map { "group \($0.id)" },
                     text:
-                        "\(Amounts.human(coding.rebuildBytes)) of shards are missing in "
-                        + "\(counted(coding.degradedCount, "group")); group \(worst.id) "
+                        "\(Amounts.human(storage.rebuildBytes)) of shards are missing in "
+                        + "\(counted(storage.degradedCount, "group")); group \(worst.id) "
                         + "(\(worst.code)) \(state(of: worst))")
             ]
         case .codingBlocked:
-            return coding.blocked.map { blocked in
+            return storage.blocked.map { blocked in
                 let volume = "volume \(String(name: blocked.path))"
                 return HealthFault(
                     subjects: [volume],

@@ -43,7 +43,7 @@ package struct StatusReport: PlainReport {
             sets.healthy == sets.total && status.masters.allSatisfy(\.isUp)
             && status.servers.allSatisfy(\.isUp)
             && total(\.scrub.damaged) + total(\.scrub.disputed) == 0 && restore.count == 0
-            && overview.coding.degradedCount == 0
+            && overview.storage.degradedCount == 0
         var rows = [["MASTER", "ADDRESS", "STATE", "DURABLE"]]
         for master in status.masters {
             rows.append([
@@ -69,8 +69,8 @@ package struct StatusReport: PlainReport {
         let ratio = self.ratio.map { Amounts.decimal($0, places: 2) } ?? "-"
         var notes = [overview.operations.pausedPlan, overview.maintenanceNote, restore.progress]
             .compactMap { $0 }
-        if overview.coding.isEnabled {
-            notes.append("stripes       \(Amounts.human(overview.coding.codedBytes)) are coded")
+        if overview.storage.isEnabled {
+            notes.append("stripes       \(Amounts.human(overview.storage.codedBytes)) are coded")
         }
         if restore.count > 0 {
             notes.append("restore       files that lost data: \(restore.count) (see martlet fsck)")
@@ -132,7 +132,7 @@ package struct StatusReport: PlainReport {
             "stored": total(\.stored), "content_stored": content,
             "trash": overview.strayBytes, "damaged": total(\.scrub.damaged),
             "disputed": total(\.scrub.disputed), "ratio": ratio,
-            "coded_bytes": overview.coding.codedBytes,
+            "coded_bytes": overview.storage.codedBytes,
         ])
     }
 

@@ -14,7 +14,7 @@ package struct CodeChoice {
     private let most: Int
 
     /// Refuses a code that does not fit, and names the widest codes that do.
-    init(_ groups: GroupClass, in cell: CodingReport) throws(MartletError) {
+    init(_ groups: GroupClass, in cell: StorageReport) throws(MartletError) {
         let (code, hosts) = (groups.code, cell.diskCounts(on: groups.medium))
         let disk = groups.medium.map { "\($0) disk" } ?? "disk"
         (self.code, hostCount, noun) = (code, cell.hosts.count, cell.hostNoun)

@@ -7,22 +7,23 @@ package import Wire
 
 package struct VolumeReport: Report {
     private let volumes: [VolumeStatus]
-    private let coding: [VolumeID: VolumeCodingStatus]
+    private let storage: [VolumeID: VolumeStorage]
 
-    package init(_ volumes: [VolumeStatus], coding: [VolumeCodingStatus] = []) {
+    package init(_ volumes: [VolumeStatus], storage: [VolumeStorage] = []) {
         self.volumes = volumes.sorted { $0.path.lexicographicallyPrecedes($1.path) }
-        self.coding = Dictionary(coding.map { ($0.volume, $0) }) { $1 }
+        self.storage = Dictionary(storage.map { ($0.volume, $0) }) { $1 }
     }
     /// Without `volumes`, it lists all.
     package init(_ service: VolumeService, _ volumes: [VolumeStatus]? = nil) throws(MartletError) {
         let volumes = if let volumes { volumes } else { try service.list().volumes }
-        self.init(volumes, coding: try service.coding(of: volumes.map(\.volume.id))?.volumes ?? [])
+        self.init(
+            volumes, storage: try service.storage(of: volumes.map(\.volume.id))?.volumes ?? [])
     }
 
     package func text(_ show: NameStyle) -> String {
         guard !volumes.isEmpty else { return "no volumes" }
-        let hasCodes = coding.values.contains { $0.effective.ownCode != nil || $0.codedBytes > 0 }
-        let hasMedia = coding.values.contains { $0.effective.medium != nil }
+        let hasCodes = storage.values.contains { $0.effective.ownCode != nil || $0.codedBytes > 0 }
+        let hasMedia = storage.values.contains { $0.effective.medium != nil }
         var head = [
             "VOLUME", "USED", "FILES", "GOAL", "SNAPSHOTS", "SCHEDULE", "DELETED", "KEPT",
             "METADATA", "STATE",
@@ -30,7 +31,7 @@ package struct VolumeReport: Report {
         if hasCodes { head.insert(contentsOf: ["CODE", "CODED"], at: 4) }
         if hasMedia { head.insert("MEDIA", at: 4) }
         let rows = volumes.map { volume in
-            let own = coding[volume.volume.id]
+            let own = storage[volume.volume.id]
             var row = [show(volume.path.name)] + volume.columns + [volume.stateText(own)]
             if hasCodes { row.insert(contentsOf: own?.columns ?? ["-", "-"], at: 4) }
             if hasMedia { row.insert(Medium.text(own?.effective.medium), at: 4) }
@@ -40,11 +41,11 @@ package struct VolumeReport: Report {
     }
 
     package var json: JSON {
-        JSON(["schema": 1, "volumes": volumes.map { $0.json(coding[$0.volume.id]) }])
+        JSON(["schema": 1, "volumes": volumes.map { $0.json(storage[$0.volume.id]) }])
     }
 }
 
-extension VolumeCodingStatus {
+extension VolumeStorage {
     fileprivate var columns: [String] {
         let (medium, delay) = (
             effective.coldMedium.map { " on \($0)" } ?? "",
@@ -84,7 +85,7 @@ extension VolumeStatus {
             + (metadata.limit.map { " of \(Amounts.human($0))" } ?? "")
     }
 
-    fileprivate func stateText(_ coding: VolumeCodingStatus?) -> String {
+    fileprivate func stateText(_ storage: VolumeStorage?) -> String {
         guard volume.state == .active else {
             return "\(volume.state)" + (awaited.map { ", waiting for client \($0)" } ?? "")
         }
@@ -103,12 +104,12 @@ extension VolumeStatus {
         case let bytes? where bytes > 0: parts.append("\(Amounts.human(bytes)) to move")
         default: break
         }
-        if let obstacle = coding?.obstacle { parts.append("but \(obstacle.text)") }
+        if let obstacle = storage?.obstacle { parts.append("but \(obstacle.text)") }
         return parts.joined(separator: ", ")
     }
 
-    fileprivate func json(_ coding: VolumeCodingStatus?) -> JSON {
-        let options = coding?.effective ?? CodingOptions()
+    fileprivate func json(_ storage: VolumeStorage?) -> JSON {
+        let options = storage?.effective ?? StorageOptions()
         let mirror = volume.mirror.map { mirror in
             JSON([
                 "receiving": mirror.receiver != .none,
@@ -117,7 +118,7 @@ extension VolumeStatus {
             ])
         }
         return JSON([
-            "id": path.name, "state": "\(volume.state)", "text": stateText(coding),
+            "id": path.name, "state": "\(volume.state)", "text": stateText(storage),
             "bytes": used.bytes,
             "files": used.files, "quota_bytes": quota.bytes, "quota_files": quota.files,
             "goal": goal, "own_goal": volume.settings.goal, "bytes_to_move": movingBytes,
@@ -130,8 +131,8 @@ extension VolumeStatus {
             "snapshot_metadata_bytes": metadata.history, "deleted_metadata_bytes": metadata.deleted,
         ])
             + JSON([
-                "code": options.ownCode?.description, "coded_bytes": coding?.codedBytes ?? 0,
-                "own_code": coding?.options.code.map { $0?.description ?? "none" },
+                "code": options.ownCode?.description, "coded_bytes": storage?.codedBytes ?? 0,
+                "own_code": storage?.options.code.map { $0?.description ?? "none" },
                 "cold_after_seconds": options.coldAfter, "media": Medium.text(options.medium),
                 "cold_media": Medium.text(options.coldMedium),
             ])

@@ -28,7 +28,7 @@ package struct VolumeWait {
         guard let status = try service.status(of: id) else {
             throw MartletError(.notFound, "\(volume.path.name) is no longer a volume")
         }
-        let report = try service.coding(of: [id])
+        let report = try service.storage(of: [id])
         total = max(total, status.movingBytes ?? 0)
         var blocker: String?
         if status.movingBytes == 0 {

@@ -79,9 +79,9 @@ package struct CellReport {
         case .restoreLosses(let cursor):
             .restoreLosses(leader.audit.losses(after: cursor, in: metadata))
         case .space: .space(volumes.spaceFacts(local.resources))
-        case .coding:
-            .coding(
-                CodingReplies(
+        case .storage:
+            .storage(
+                StorageReplies(
                     jobs: leader.volumes.jobs, supervisor: leader.supervisor, context: context
                 ).facts)
         case .groups(let sets): .groups(cluster.groups(of: sets))

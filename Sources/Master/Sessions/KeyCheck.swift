@@ -235,7 +235,7 @@ extension MasterState {
         case .admin: return .notPermitted
         // `VolumeReport` omits the volumes that the key does not manage.
         case .read(.volume(.volumes)), .read(.volume(.volumeDetails)), .read(.volume(.volumeAt)),
-            .read(.volume(.coding)):
+            .read(.volume(.storage)):
             return key.managesVolumes ? nil : .notPermitted
         case .read(.volume(.snapshots(let id))) where key.managesVolumes,
             .read(.volume(.snapshotDetails(let id))) where key.managesVolumes:

@@ -36,9 +36,9 @@ struct VolumeScheduler: Sendable {
             return .outcome(.done)
         case .jobs(let declined):
             return .volume(jobs.answer(declined: declined, &supervisor, context))
-        case .coding(let volumes):
-            let replies = CodingReplies(jobs: jobs, supervisor: supervisor, context: context)
-            return .volume(.coding(replies.report(on: volumes, for: key)))
+        case .storage(let volumes):
+            let replies = StorageReplies(jobs: jobs, supervisor: supervisor, context: context)
+            return .volume(.storage(replies.report(on: volumes, for: key)))
         case .undecodable(let first):
             let page = context.metadata.tree.codedFiles(from: first) {
                 [groups = supervisor.groups] in
@@ -130,7 +130,7 @@ struct VolumeScheduler: Sendable {
         switch change {
         case .create where !context.metadata.tree.hasVolumes:
             return refusal(toRequire: .volumes, sessions, context)
-        case .setCoding(let volume, let options):
+        case .setStorage(let volume, let options):
             if let refusal = context.metadata.refusal(of: options, for: volume) {
                 return .refused(refusal)
             }
@@ -186,7 +186,7 @@ struct VolumeScheduler: Sendable {
         case .acquire(let volume, _, _) where barriers.withholds(volume, context.metadata.tree):
             barriers.notify([session])
         case .snapshot, .configure, .reapplyGoal, .mirror, .create, .schedule, .limitMetadata,
-            .setCoding:
+            .setStorage:
             barriers.finish(.request(session, number))
             schedules.expedite(after: change)
         default: break

@@ -25,10 +25,10 @@ extension FileTree {
         switch change {
         case .create(let directory): return isManaged(directory: directory, by: key) ? nil : .stale
         // The first code raises the minimum protocol version of the whole cell.
-        case .setCoding(_, let options) where options.ownCode != nil && !hasCodes:
+        case .setStorage(_, let options) where options.ownCode != nil && !hasCodes:
             return .notPermitted
         case .configure(let id, _), .remove(let id), .snapshot(let id, _, _, _),
-            .schedule(let id, _), .reapplyGoal(let id), .setCoding(let id, _):
+            .schedule(let id, _), .reapplyGoal(let id), .setStorage(let id, _):
             subjects = [id]
         case .removeSnapshot(let id), .hold(let id, _, _):
             subjects = [snapshots[id]?.volume ?? .none]

@@ -79,7 +79,7 @@ package struct CheckpointDecoder: Sendable {
             .drop, .lock, .reservation, .settings, .volumeCounters, .volume, .label, .lease,
             .conversion, .pendingDirectory, .volumeSnapshot, .inodeRow, .nameRow, .contentRow,
             .frozenChunk, .reference, .deletedName, .volumeSupplement, .snapshotOrigin, .claim,
-            .concurrentConversion, .conversionVisit, .linkConflict, .volumeNotes, .volumeCoding,
+            .concurrentConversion, .conversionVisit, .linkConflict, .volumeNotes, .volumeStorage,
             .codingSettings, .layerStamp, .stripeGroup, .stripe, .encoding:
             try tree.read(item, &reader)
         case .session:

@@ -73,7 +73,7 @@ package struct CheckpointEncoder: Sendable {
             .drop, .lock, .reservation, .settings, .volumeCounters, .volume, .label, .lease,
             .conversion, .pendingDirectory, .volumeSnapshot, .inodeRow, .nameRow, .contentRow,
             .frozenChunk, .reference, .deletedName, .volumeSupplement, .snapshotOrigin, .claim,
-            .concurrentConversion, .conversionVisit, .linkConflict, .volumeNotes, .volumeCoding,
+            .concurrentConversion, .conversionVisit, .linkConflict, .volumeNotes, .volumeStorage,
             .codingSettings, .layerStamp, .stripeGroup, .stripe, .encoding:
             tree.encodeNext(into: &writer)
         case .session, .reply: encodeSession()

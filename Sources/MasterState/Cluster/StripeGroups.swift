@@ -28,11 +28,11 @@ extension MasterState {
     }
 
     /// The code that the options would give a volume, unless the volume names it already.
-    private func newCode(in options: CodingOptions, of volume: VolumeID) -> ErasureCode? {
-        options.ownCode == tree.volumes[volume]?.coding.ownCode ? nil : options.ownCode
+    private func newCode(in options: StorageOptions, of volume: VolumeID) -> ErasureCode? {
+        options.ownCode == tree.volumes[volume]?.storage.ownCode ? nil : options.ownCode
     }
 
-    package func refusal(of options: CodingOptions, for volume: VolumeID) -> Refusal? {
+    package func refusal(of options: StorageOptions, for volume: VolumeID) -> Refusal? {
         guard let code = newCode(in: options, of: volume),
             code.mostShards(onOneOf: hostsForNewCode.map.diskCounts) == nil
         else { return nil }
@@ -135,13 +135,13 @@ extension MasterState {
 
     /// Executes a change of volumes, with the parts that concern the cluster map and the archive.
     mutating func perform(
-        coding change: VolumeChange, by session: SessionID, _ context: ChangeContext
+        storage change: VolumeChange, by session: SessionID, _ context: ChangeContext
     )
         throws(FileError) -> Outcome?
     {
         guard format >= Feature.coding.format else { return nil }
         switch change {
-        case .setCoding(let volume, let options):
+        case .setStorage(let volume, let options):
             if let refusal = refusal(of: options, for: volume) { return .refused(refusal) }
             let isNew = newCode(in: options, of: volume) != nil
             let outcome = try tree.perform(.volume(change), by: session, context)

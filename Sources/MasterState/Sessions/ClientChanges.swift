@@ -91,7 +91,7 @@ extension MasterState {
         case .extend(_, let numbers): for number in numbers { cluster.note(number) }
         case .volume(.bypass(let bypass)): cluster.note(bypass.number)
         case .volume(let inner):
-            if let outcome = try perform(coding: inner, by: session, context) { return outcome }
+            if let outcome = try perform(storage: inner, by: session, context) { return outcome }
         case .unlink, .rename, .publish, .remove:
             return try removeNames(change, by: session, context)
         default: break

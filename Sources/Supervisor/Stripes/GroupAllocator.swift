@@ -26,13 +26,13 @@ struct GroupAllocator: Sendable {
 
     private var open: [GroupClass: [SetID]] = [:]
     private var reusable = ReusableSets()
-    private var obstacles: [GroupClass: CodingObstacle] = [:]
+    private var obstacles: [GroupClass: StorageObstacle] = [:]
     private var nextRun = Instant.zero
     private var nextIdleRun = Instant.zero
     /// The new groups. The next run waits a while for them, or it would create more.
     private var starting: (groups: [SetID], until: Instant) = ([], .zero)
 
-    func obstacle(for kind: GroupClass) -> CodingObstacle? { obstacles[kind] }
+    func obstacle(for kind: GroupClass) -> StorageObstacle? { obstacles[kind] }
 
     mutating func noteCreation(of group: SetID, now: Instant) {
         starting = (starting.groups.suffix(8 * Self.groupsPerRun) + [group], now + .seconds(5))

@@ -325,7 +325,7 @@ package struct GroupKeeper: Sendable {
         allocator.choose(groupClass, length: length, random: &random, cluster, context)
     }
 
-    package func obstacle(for groupClass: GroupClass) -> CodingObstacle? {
+    package func obstacle(for groupClass: GroupClass) -> StorageObstacle? {
         allocator.obstacle(for: groupClass)
     }
 
@@ -333,16 +333,18 @@ package struct GroupKeeper: Sendable {
     package func isReadable(_ group: SetID) -> Bool { !degraded[0].contains(group) }
 
     /// The facts about groups.
-    package func facts(_ cluster: LiveCluster, _ context: MasterContext) -> CodingFacts {
+    package func facts(_ cluster: LiveCluster, _ context: MasterContext) -> StorageFacts {
         let stripes = context.metadata.tree.stripes
-        var facts = CodingFacts()
+        var facts = StorageFacts()
         guard let settings = stripes.settings else { return facts }
         (facts.isEnabled, facts.countsServers) = (true, settings.countsServers)
         (facts.codedBytes, facts.rebuildBytes) = (stripes.bytes, missingBytes)
         facts.degradedCount = UInt64(degraded.reduce(0) { $0 + $1.count })
-        facts.degraded = degraded.flatMap { $0.prefix(CodingFacts.limit) }.prefix(CodingFacts.limit)
-            .compactMap { stripes[$0] }.map { state(of: $0, cluster, context).status }
-        facts.crowded = crowded.prefix(CodingFacts.limit).compactMap { faults[$0]?.crowded }
+        facts.degraded = degraded.flatMap { $0.prefix(StorageFacts.limit) }.prefix(
+            StorageFacts.limit
+        )
+        .compactMap { stripes[$0] }.map { state(of: $0, cluster, context).status }
+        facts.crowded = crowded.prefix(StorageFacts.limit).compactMap { faults[$0]?.crowded }
         facts.keepsGroups = settings.keepsGroups
         return facts
     }

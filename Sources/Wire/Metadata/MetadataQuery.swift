@@ -36,7 +36,7 @@ package indirect enum MetadataQuery: Hashable, Sendable {
         case .admin(.cell(.keys)), .admin(.cell(.keyUse)): Feature.keyLists.version
         case .admin(.cell(.hosts)), .admin(.cell(.master)): Feature.hostFacts.version
         case .admin(.cell(.orphans)): Feature.orphanedChunks.version
-        case .admin(.cell(.coding)), .admin(.cell(.groups)): Feature.coding.version
+        case .admin(.cell(.storage)), .admin(.cell(.groups)): Feature.coding.version
         case .admin(.cell), .session(.report): Feature.diagnostics.version
         case .session(.abandoned): Feature.keptPages.version
         case .session(.describe): Feature.publications.version

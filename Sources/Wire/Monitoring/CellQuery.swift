@@ -37,14 +37,14 @@ package enum CellQuery: Hashable, Coded {
     /// The live key with this number, as `CellReply.keys`. Needs protocol version 8.
     case key(UInt64)
     /// These two require `Feature.coding`.
-    case coding
+    case storage
     /// The groups with these identifiers or columns.
     case groups([SetID])
 
     package func encode(into writer: inout ByteWriter) {
         switch self {
         case .key(let id): writer.put(tag: 29, id)
-        case .coding: writer.write(30 as UInt8)
+        case .storage: writer.write(30 as UInt8)
         case .groups(let sets): writer.put(tag: 31, sets)
         case .diagnostics: writer.write(1 as UInt8)
         case .grayFaults: writer.write(20 as UInt8)
@@ -84,7 +84,7 @@ package enum CellQuery: Hashable, Coded {
         case 27: self = .master
         case 28: self = try .orphans(reader.get(atMost: Leftovers.limit))
         case 29: self = try .key(reader.get())
-        case 30: self = .coding
+        case 30: self = .storage
         case 31: self = try .groups(reader.get(atMost: GroupStatus.page))
         case let tag: throw .invalid(field: "cell query", value: UInt64(tag))
         }
@@ -110,7 +110,7 @@ package enum CellReply: Hashable, Coded {
     case hosts(HostFacts)
     indirect case master(MastersView)
     case orphans([LayoutChunk])
-    indirect case coding(CodingFacts)
+    indirect case storage(StorageFacts)
     case groups([GroupStatus])
 
     /// The maximum number of servers in one page of the status.
@@ -142,7 +142,7 @@ package enum CellReply: Hashable, Coded {
         case .master(let view): writer.put(tag: 27, WithSupplement(view))
         case .orphans(let chunks): writer.put(tag: 28, chunks)
         case .faults(let faults, let next): writer.put(tag: 8, faults, next)
-        case .coding(let facts): writer.put(tag: 30, facts)
+        case .storage(let facts): writer.put(tag: 30, facts)
         case .groups(let groups): writer.put(tag: 31, groups)
         }
     }
@@ -165,7 +165,7 @@ package enum CellReply: Hashable, Coded {
         case 26: self = try .hosts(reader.get())
         case 27: self = try .master(WithSupplement<MastersView>(from: &reader).value)
         case 28: self = try .orphans(reader.get(atMost: Leftovers.limit))
-        case 30: self = try .coding(reader.get())
+        case 30: self = try .storage(reader.get())
         case 31: self = try .groups(reader.get())
         case let tag: throw .invalid(field: "cell reply", value: UInt64(tag))
         }

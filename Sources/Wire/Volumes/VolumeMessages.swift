@@ -57,8 +57,8 @@ package enum VolumeQuery: Hashable, Coded {
     case volumeAt(InodeID)
     /// What `VolumeChange.keepSourceSettings` has stored. -> sourceSettings
     case sourceSettings(VolumeID)
-    /// -> coding
-    case coding([VolumeID])
+    /// -> storage
+    case storage([VolumeID])
     /// One page of the files whose stripes cannot be decoded now, from an inode slot on. -> paths
     case undecodable(from: UInt64)
 
@@ -69,7 +69,7 @@ package enum VolumeQuery: Hashable, Coded {
         case .deletedFiles: Feature.deletedOrigins.version
         case .volumeAt: Feature.concurrentConversions.version
         case .sourceSettings: Feature.volumeNotes.version
-        case .stripe, .coding, .undecodable: Feature.coding.version
+        case .stripe, .storage, .undecodable: Feature.coding.version
         case .spaceWait: Feature.spaceReserve.version
         case .listings: Feature.snapshotListings.version
         case .shortfalls: Feature.goalChecks.version
@@ -113,7 +113,7 @@ package enum VolumeQuery: Hashable, Coded {
         case .volumeAt(let directory): writer.put(tag: 28, directory)
         case .sourceSettings(let volume): writer.put(tag: 33, volume)
         case .stripe(let layer): writer.put(tag: 34, layer)
-        case .coding(let volumes): writer.put(tag: 35, volumes)
+        case .storage(let volumes): writer.put(tag: 35, volumes)
         case .undecodable(let first): writer.put(tag: 36, first)
         case .listings(let directories, let cookie, let isWalk):
             writer.put(tag: 32, directories, cookie, isWalk)
@@ -145,7 +145,7 @@ package enum VolumeQuery: Hashable, Coded {
         case 33: self = try .sourceSettings(reader.get())
         case 32: self = try .listings(reader.get(), after: reader.get(), isWalk: reader.get())
         case 34: self = try .stripe(reader.get())
-        case 35: self = try .coding(reader.get(atMost: Self.page))
+        case 35: self = try .storage(reader.get(atMost: Self.page))
         case 36: self = try .undecodable(from: reader.get())
         case let tag: throw .invalid(field: "volume query", value: UInt64(tag))
         }
@@ -182,14 +182,14 @@ package enum VolumeReply: Hashable, Coded {
     case volumeDetails([VolumeStatus], next: VolumeID?, isEnabled: Bool, conflict: [UInt8]?)
     case snapshotDetails([VolumeSnapshot])
     case isInUse(Bool)
-    indirect case coding(CodingReport)
+    indirect case storage(StorageReport)
     case paths([[UInt8]], next: UInt64?)
 
     package func encode(into writer: inout ByteWriter) {
         switch self {
         case .sourceSettings(let bytes): writer.put(tag: 33, bytes)
         case .isInUse(let isInUse): writer.put(tag: 34, isInUse)
-        case .coding(let report): writer.put(tag: 35, report)
+        case .storage(let report): writer.put(tag: 35, report)
         case .paths(let paths, let next): writer.put(tag: 36, paths, next)
         case .chain(let chain): writer.put(tag: 1, chain)
         case .deleted(let files, let next): writer.put(tag: 2, files, next)
@@ -249,7 +249,7 @@ package enum VolumeReply: Hashable, Coded {
         case 32: self = try .listings(reader.get(), sets: reader.get())
         case 33: self = try .sourceSettings(reader.get())
         case 34: self = try .isInUse(reader.get())
-        case 35: self = try .coding(reader.get())
+        case 35: self = try .storage(reader.get())
         case 36: self = try .paths(reader.get(), next: reader.get())
         case let tag: throw .invalid(field: "volume reply", value: UInt64(tag))
         }

@@ -68,7 +68,7 @@ struct VolumeCreate: ParsableCommand {
                     "after its first volume, the cell refuses older releases of Martlet for good")
             }
             try options.review(service)
-            try options.reviewCode(of: nil, at: path, service, isConfirmed: yes)
+            try options.reviewStorage(of: nil, at: path, service, isConfirmed: yes)
             let conversion = try begin(path, service)
             if wait.detach {
                 let started = try conversion.status().map { [$0] } ?? []
@@ -133,7 +133,7 @@ struct VolumeSet: ParsableCommand {
             let use: PathArgument.Use = options.keepDeleted == nil ? .existing : .destroying
             let path = try path.resolve(service, use)
             let volume = try service.volume(at: path)
-            try options.reviewCode(of: volume, at: path, service, isConfirmed: yes)
+            try options.reviewStorage(of: volume, at: path, service, isConfirmed: yes)
             try options.review(service, mayAsk: volume.deleted.files > 0)
             try service.configure(volume, options, asJSON: json)
         }

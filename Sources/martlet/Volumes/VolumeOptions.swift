@@ -86,17 +86,17 @@ struct VolumeOptions: ParsableArguments {
 
     /// Refuses a code or a medium that does not fit the cell, and asks before a code that has a
     /// cost. `volume` is nil if it does not exist yet.
-    func reviewCode(
+    func reviewStorage(
         of volume: VolumeStatus?, at path: RemotePath, _ service: VolumeService, isConfirmed: Bool
     ) throws(MartletError) {
         let isGiven = code ?? coldAfter ?? media ?? coldMedia != nil
         guard isGiven || goal != nil else { return }
-        guard let cell = try service.coding(of: volume.map { [$0.volume.id] } ?? []) else {
+        guard let cell = try service.storage(of: volume.map { [$0.volume.id] } ?? []) else {
             if isGiven { throw .olderMasters }
             return
         }
         let (old, outer) = (
-            cell.volumes.first?.options ?? CodingOptions(), try service.enclosingVolume(of: path)
+            cell.volumes.first?.options ?? StorageOptions(), try service.enclosingVolume(of: path)
         )
         let own = goal == nil ? volume?.goal : goal.flatMap { UInt8($0) }
         let replicas = Redundancy(stored: own ?? outer?.goal ?? cell.cellGoal)
@@ -117,8 +117,8 @@ struct VolumeOptions: ParsableArguments {
         Warnings.report(weakness ?? choice.survival)
     }
 
-    fileprivate func applied(to old: CodingOptions) throws(MartletError) -> CodingOptions {
-        func option(_ name: CodingOptions.Name) -> (label: String, value: String?) {
+    fileprivate func applied(to old: StorageOptions) throws(MartletError) -> StorageOptions {
+        func option(_ name: StorageOptions.Name) -> (label: String, value: String?) {
             switch name {
             case .code: ("--code", code)
             case .coldAfter: ("--cold-after", coldAfter)
@@ -133,7 +133,7 @@ struct VolumeOptions: ParsableArguments {
 
     /// Refuses an invalid value before the command changes anything.
     func check() throws(MartletError) {
-        _ = try (metadataLimit(), applied(to: VolumeSettings()), applied(to: CodingOptions()))
+        _ = try (metadataLimit(), applied(to: VolumeSettings()), applied(to: StorageOptions()))
     }
 
     func applied(to old: VolumeSettings) throws(MartletError) -> VolumeSettings {
@@ -191,14 +191,16 @@ extension VolumeService {
     {
         let settings = try options.applied(to: volume.volume.settings)
         let (id, limit) = (volume.volume.id, try options.metadataLimit())
-        let oldCoding = try codingOptions(of: volume)
-        let coding = try options.applied(to: oldCoding)
+        let oldStorage = try storageOptions(of: volume)
+        let storage = try options.applied(to: oldStorage)
         var changes: [(name: String, change: VolumeChange)] = []
         if settings != volume.volume.settings { changes.append(("", .configure(id, settings))) }
         if options.metadata != nil, limit != volume.volume.supplement.metadataLimit {
             changes.append(("--metadata", .limitMetadata(id, limit)))
         }
-        if coding != oldCoding { changes.append(("the code and media", .setCoding(id, coding))) }
+        if storage != oldStorage {
+            changes.append(("the code and media", .setStorage(id, storage)))
+        }
         for (index, (_, change)) in changes.enumerated() {
             do throws(MartletError) {
                 try perform(change, volume.path.name)
@@ -216,7 +218,7 @@ extension VolumeService {
                     + "\(Amounts.human(changed.used.bytes)) of files are stored a second time "
                     + "until those snapshots are removed")
         }
-        if coding.medium != oldCoding.medium, changed.snapshots > 0 {
+        if storage.medium != oldStorage.medium, changed.snapshots > 0 {
             Warnings.report("existing snapshots keep their replicas on the present disks")
         }
         print(try VolumeReport(self, [changed]), asJSON: asJSON)

@@ -14,7 +14,7 @@ extension InitialMetadata {
         let root = try create(.directory, in: .root, Array("coded".utf8))
         try request(.volume(.create(root)))
         let volume = state.tree.volume(of: root)
-        try request(.volume(.setCoding(volume, CodingOptions(code: code))))
+        try request(.volume(.setStorage(volume, StorageOptions(code: code))))
         var groups: [SetID] = []
         for columns in shape.columns() {
             try apply(.createGroup(GroupClass(code), columns.map(\.primary), replacing: nil))
@@ -30,8 +30,8 @@ extension InitialMetadata {
             let end = FileEnd(inode: file, end: size, truncation: 0, modified: .zero)
             try request(.extend([end], numbers: []))
             // A new code makes the file cold.
-            for options in [CodingOptions(), CodingOptions(code: code)] {
-                try request(.volume(.setCoding(volume, options)))
+            for options in [StorageOptions(), StorageOptions(code: code)] {
+                try request(.volume(.setStorage(volume, options)))
             }
             try request(.volume(.freezeCold(file)))
             for (index, group) in batch.enumerated() { try encode(file, index, in: group) }

@@ -157,7 +157,7 @@ final class ModelCell {
         guard case .cell(.status(let status, _)) = reply else {
             throw CellFailure("the status is \(reply)")
         }
-        if shape.code != nil, case .cell(.coding(let facts)) = try ask(.admin(.cell(.coding))),
+        if shape.code != nil, case .cell(.storage(let facts)) = try ask(.admin(.cell(.storage))),
             facts.degradedCount > 0
         {
             return false

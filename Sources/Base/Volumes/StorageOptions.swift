@@ -1,7 +1,7 @@
 // The code and the media of a volume, and which of its data is cold.
 
 /// Nil means that the enclosing volume or the default decides.
-package struct CodingOptions: Hashable, Coded {
+package struct StorageOptions: Hashable, Coded {
     package static let leastColdAfterSeconds: UInt32 = 10
 
     /// `.some(nil)` keeps all data in replicas, whatever the enclosing volume does.
@@ -20,8 +20,8 @@ package struct CodingOptions: Hashable, Coded {
     }
 
     /// These options, with those of the enclosing volumes where they have none.
-    package func inheriting(_ outer: CodingOptions) -> CodingOptions {
-        CodingOptions(
+    package func inheriting(_ outer: StorageOptions) -> StorageOptions {
+        StorageOptions(
             code: code ?? outer.code, coldAfterSeconds: coldAfterSeconds ?? outer.coldAfterSeconds,
             media: media ?? outer.media, coldMedia: coldMedia ?? outer.coldMedia)
     }

@@ -3,25 +3,25 @@
 package import Base
 
 /// Why no group or set of a volume's class takes its data.
-package enum CodingObstacle: UInt8, CaseIterable, Coded {
+package enum StorageObstacle: UInt8, CaseIterable, Coded {
     /// Too few hosts or disks are up, and neither drained nor in maintenance.
     case tooFewDisks = 1
     case full
 }
 
-package struct VolumeCodingStatus: Hashable, Listed {
+package struct VolumeStorage: Hashable, Listed {
     package var volume: VolumeID
-    package var options: CodingOptions
+    package var options: StorageOptions
     /// The same with the inherited values.
-    package var effective: CodingOptions
+    package var effective: StorageOptions
     /// The length of the coded layers, including those of nested volumes.
     package var codedBytes: UInt64
     /// Nil unless data is waiting.
-    package var obstacle: CodingObstacle?
+    package var obstacle: StorageObstacle?
 
     package init(
-        volume: VolumeID, options: CodingOptions, effective: CodingOptions,
-        codedBytes: UInt64, obstacle: CodingObstacle?
+        volume: VolumeID, options: StorageOptions, effective: StorageOptions,
+        codedBytes: UInt64, obstacle: StorageObstacle?
     ) {
         (self.volume, self.options, self.effective) = (volume, options, effective)
         (self.codedBytes, self.obstacle) = (codedBytes, obstacle)
@@ -53,8 +53,8 @@ package struct DeletionProgress: Hashable, Listed {
         Field(\.oldestOrder))
 }
 
-/// The reply to `VolumeQuery.coding`.
-package struct CodingReport: Hashable, Listed {
+/// The reply to `VolumeQuery.storage`.
+package struct StorageReport: Hashable, Listed {
     /// The cell has had a code, and refuses older releases.
     package var isEnabled: Bool
     /// For each host, the media of the disks that new data could use.
@@ -63,11 +63,11 @@ package struct CodingReport: Hashable, Listed {
     package var countsServers: Bool
     package var cellGoal: UInt8
     package var deletions: DeletionProgress
-    package var volumes: [VolumeCodingStatus]
+    package var volumes: [VolumeStorage]
 
     package init(
         isEnabled: Bool, hosts: [[Medium]], countsServers: Bool, cellGoal: UInt8,
-        deletions: DeletionProgress, volumes: [VolumeCodingStatus]
+        deletions: DeletionProgress, volumes: [VolumeStorage]
     ) {
         (self.isEnabled, self.hosts, self.countsServers) = (isEnabled, hosts, countsServers)
         (self.cellGoal, self.deletions, self.volumes) = (cellGoal, deletions, volumes)
@@ -126,13 +126,13 @@ package struct GroupStatus: Hashable, Listed {
 }
 
 /// The totals of all stripes and the media of the disks, for `status` and `health`.
-package struct CodingFacts: Hashable, Coded {
+package struct StorageFacts: Hashable, Coded {
     package struct BlockedVolume: Hashable, Listed {
         package var path: [UInt8]
         package var code: ErasureCode
-        package var obstacle: CodingObstacle
+        package var obstacle: StorageObstacle
 
-        package init(path: [UInt8], code: ErasureCode, obstacle: CodingObstacle) {
+        package init(path: [UInt8], code: ErasureCode, obstacle: StorageObstacle) {
             (self.path, self.code, self.obstacle) = (path, code, obstacle)
         }
         package static let fields = Fields(

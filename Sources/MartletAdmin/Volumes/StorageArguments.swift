@@ -6,7 +6,7 @@ package import MartletKit
 package import VolumeTools
 import Wire
 
-extension CodingOptions {
+extension StorageOptions {
     package enum Name: CaseIterable {
         case code, coldAfter, media, coldMedia
     }
@@ -46,11 +46,11 @@ extension VolumeService {
     /// Refuses new options of a volume that do not fit the cell. `outer` encloses the volume.
     /// Returns a choice if the options name a new code, or a new medium for its stripes.
     package func check(
-        _ new: CodingOptions, replacing old: CodingOptions, in outer: VolumeID, goal: Redundancy,
+        _ new: StorageOptions, replacing old: StorageOptions, in outer: VolumeID, goal: Redundancy,
         isNewGoal: Bool = false
     ) throws(MartletError) -> CodeChoice? {
-        guard let cell = try coding(of: outer == .none ? [] : [outer]) else { throw .olderMasters }
-        let inherited = cell.volumes.first?.effective ?? CodingOptions()
+        guard let cell = try storage(of: outer == .none ? [] : [outer]) else { throw .olderMasters }
+        let inherited = cell.volumes.first?.effective ?? StorageOptions()
         if let medium = new.inheriting(inherited).medium,
             isNewGoal || new.medium != nil && new.medium != old.medium
         {
@@ -64,7 +64,7 @@ extension VolumeService {
     }
 }
 
-extension CodingReport {
+extension StorageReport {
     var hostNoun: String { countsServers ? "chunk server" : "host" }
 
     /// The number of disks of each host that has the medium. Nil stands for any medium.

@@ -6,7 +6,7 @@ import MasterState
 import Supervisor
 import Wire
 
-struct CodingReplies {
+struct StorageReplies {
     /// The most deletion orders that one reply examines.
     private static let examinedOrders = 65_536
 
@@ -16,54 +16,54 @@ struct CodingReplies {
     private var tree: FileTree { context.metadata.tree }
 
     /// Omits the volumes that a client key does not manage.
-    func report(on volumes: [VolumeID], for key: ClientKey?) -> CodingReport {
+    func report(on volumes: [VolumeID], for key: ClientKey?) -> StorageReport {
         let hosts = context.metadata.hostsForNewCode
         var media = hosts.map.diskCounts.map { _ in [Medium]() }
         for disk in context.metadata.cluster.diskRecords {
             if let host = hosts.map.host(of: disk.server) { media[host].append(disk.medium) }
         }
         let visible = volumes.filter { id in key.map { tree.isManaged(id, by: $0) } ?? true }
-        return CodingReport(
+        return StorageReport(
             isEnabled: tree.hasCodes, hosts: media,
             countsServers: hosts.areServers, cellGoal: UInt8(context.goal.members),
             deletions: deletions,
             volumes: visible.compactMap { tree.volumes[$0] }.map { volume in
-                VolumeCodingStatus(
-                    volume: volume.id, options: volume.coding,
-                    effective: tree.volumes.coding(of: volume.id),
+                VolumeStorage(
+                    volume: volume.id, options: volume.storage,
+                    effective: tree.volumes.storage(of: volume.id),
                     codedBytes: tree.codedBytes(in: volume.id),
                     obstacle: codingObstacle(in: volume.id) ?? mediumObstacle(in: volume.id))
             })
     }
 
-    var facts: CodingFacts {
+    var facts: StorageFacts {
         var facts = supervisor.groups.facts(supervisor.cluster, context)
         let map = context.metadata.cluster
         facts.hardDisks = Set(map.diskRecords.filter { $0.medium == .hdd }.map(\.id))
         facts.separatesMedia = map.separatesMedia
-        facts.foreign = supervisor.foreignSets(limit: CodingFacts.limit)
+        facts.foreign = supervisor.foreignSets(limit: StorageFacts.limit)
         guard facts.isEnabled else { return facts }
-        for volume in tree.volumes.all where facts.blocked.count < CodingFacts.limit {
+        for volume in tree.volumes.all where facts.blocked.count < StorageFacts.limit {
             guard let obstacle = codingObstacle(in: volume.id),
                 let code = tree.volumes.code(of: volume.id)
             else { continue }
             facts.blocked.append(
-                CodingFacts.BlockedVolume(
+                StorageFacts.BlockedVolume(
                     path: tree.path(of: volume.id), code: code, obstacle: obstacle))
         }
         return facts
     }
 
-    private func mediumObstacle(in volume: VolumeID) -> CodingObstacle? {
+    private func mediumObstacle(in volume: VolumeID) -> StorageObstacle? {
         let (kind, cluster) = (tree.volumes.setClass(of: volume), supervisor.cluster)
         guard kind.medium != nil else { return nil }
         return cluster.isFull(kind) || jobs.isMoving(volume) && cluster.isCrowded(kind)
             ? .full : nil
     }
 
-    private func codingObstacle(in volume: VolumeID) -> CodingObstacle? {
+    private func codingObstacle(in volume: VolumeID) -> StorageObstacle? {
         guard jobs.isMoving(volume) else { return nil }
-        return tree.volumes.coding(of: volume).groupClass.flatMap(supervisor.groups.obstacle)
+        return tree.volumes.storage(of: volume).groupClass.flatMap(supervisor.groups.obstacle)
     }
 
     private var deletions: DeletionProgress {
