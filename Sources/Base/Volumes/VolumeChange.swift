@@ -196,9 +196,9 @@ package struct WriteLease: Hashable, Coded {
     package var barrier: BarrierNumber
     /// The allowance that this grant adds.
     package var allowance: VolumeUsage
-    /// 0 if the sets of the cell's class may take the volume's new chunks. Only that is tested.
+    /// 0 if the volume has the cell's class. With any other value, new files must use `sets`.
     package var goal: UInt8
-    /// Sets of that goal for new files. The leader adds them to its reply.
+    /// Sets of the volume's class for new files. The leader adds them to its reply.
     package var sets: [SetView] = []
 
     package init(volume: VolumeID, barrier: BarrierNumber, allowance: VolumeUsage, goal: UInt8) {

@@ -144,12 +144,14 @@ struct VolumeStore {
     }
 
     func setStorage(_ options: StorageOptions, of status: VolumeStatus) throws {
-        let old = try service.storageOptions(of: status)
+        let (id, outer) = (status.volume.id, status.volume.parent)
+        let report = try service.storage(of: [id, outer])
+        let old = report?[id]?.options ?? StorageOptions()
         guard old != options else { return }
-        let goal = try service.status(of: status.volume.id)?.goal ?? status.goal
-        _ = try service.check(
-            options, replacing: old, in: status.volume.parent, goal: Redundancy(stored: goal))
-        try service.perform(.setStorage(status.volume.id, options), status.path.name)
+        guard let report else { throw MartletError.olderMasters }
+        let goal = Redundancy(stored: try service.status(of: id)?.goal ?? status.goal)
+        _ = try report.check(options, replacing: old, in: outer, goal: goal)
+        try service.perform(.setStorage(id, options), status.path.name)
     }
 
     func configure(_ status: VolumeStatus, _ change: (inout VolumeSettings) -> Void) throws {

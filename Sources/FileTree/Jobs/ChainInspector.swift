@@ -23,8 +23,6 @@ struct ChainWork {
     /// The chunk is not stored in the class that its volume asks for.
     var isMoving = false
     var isTooDeep = false
-
-    var groups: GroupClass? { if case .groups(let kind, _)? = target { kind } else { nil } }
 }
 
 package struct ChainInspector {
@@ -57,12 +55,12 @@ package struct ChainInspector {
 
     /// The class of the stripe that a layer should get now; nil if it should stay as it is.
     package func wantedClass(of layer: ChunkID) -> GroupClass? {
-        tree.layers.frozen[layer].flatMap(encoding)?.groups
+        let target = tree.layers.frozen[layer].flatMap(encoding)?.target
+        return if case .groups(let wanted, _)? = target { wanted } else { nil }
     }
 
     private func groupClass(of chunk: FrozenChunk) -> GroupClass? {
-        guard chunk.stripe != .none, let group = tree.stripes[chunk.set] else { return nil }
-        return GroupClass(group.code, on: setClass(group.columns[0]).medium)
+        chunk.stripe == .none ? nil : tree.stripes[chunk.set]?.groupClass
     }
 
     private func toleratedLosses(of chunk: FrozenChunk) -> Int {
@@ -105,7 +103,7 @@ package struct ChainInspector {
     /// with enough redundancy stays, because a copy would only use more space.
     private func isMisplaced(_ chunk: FrozenChunk, isShared: Bool, in volume: VolumeID) -> Bool {
         let (fixed, wanted) = (tree.volumes.setClass(of: volume), tree.volumes.code(of: volume))
-        if encoding(of: chunk)?.groups != nil { return false }
+        if encoding(of: chunk)?.target != nil { return false }
         var needed = cellGoal.overridden(by: fixed.goal).toleratedLosses
         if let own = groupClass(of: chunk)?.code {
             needed = min(needed, wanted?.parity ?? needed)

@@ -11,7 +11,7 @@ package import Base
 package struct StripeGroup: Keyed, Coded {
     /// Groups and replica sets take their identifiers from one counter.
     package let key: SetID
-    package let code: ErasureCode
+    package let groupClass: GroupClass
     package let columns: [SetID]
     /// The group to which the stripes must move.
     package fileprivate(set) var replacement: SetID?
@@ -21,18 +21,19 @@ package struct StripeGroup: Keyed, Coded {
     package fileprivate(set) var stripes: UInt32 = 0
     fileprivate var encodings: UInt32 = 0
 
-    package init(_ id: SetID, code: ErasureCode, columns: [SetID]) {
-        (key, self.code, self.columns) = (id, code, columns)
+    package init(_ id: SetID, _ groupClass: GroupClass, columns: [SetID]) {
+        (key, self.groupClass, self.columns) = (id, groupClass, columns)
     }
 
+    package var code: ErasureCode { groupClass.code }
     var shardsPerColumn: UInt32 { stripes + encodings }
     package var takesStripes: Bool { replacement == nil && retired == nil }
 
     package func encode(into writer: inout ByteWriter) {
-        writer.put(key, code, columns, replacement, retired)
+        writer.put(key, groupClass, columns, replacement, retired)
     }
     package init(from reader: inout ByteReader) throws(DecodeError) {
-        try self.init(reader.get(), code: reader.get(), columns: reader.get())
+        try self.init(reader.get(), reader.get(), columns: reader.get())
         (replacement, retired) = try (reader.get(), reader.get())
     }
 }
@@ -278,7 +279,7 @@ package struct StripeTable: Sendable {
         groups.allSatisfy { group in
             group.columns.count == group.code.width
                 && group.replacement.map {
-                    groups[$0]?.code == group.code && groups[$0]?.replacement == nil
+                    groups[$0]?.groupClass == group.groupClass && groups[$0]?.replacement == nil
                 } ?? true
         } && encodings.allSatisfy { groups.contains($0.group) }
     }

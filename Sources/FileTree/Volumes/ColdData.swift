@@ -8,9 +8,7 @@ extension VolumeTable {
         chain(id).reduce(StorageOptions()) { $0.inheriting($1.volume.storage) }
     }
     /// Nil if the volume keeps all data in replicas.
-    package func code(of id: VolumeID) -> ErasureCode? {
-        inherited(id) { $0.storage.code }.flatMap(\.self)
-    }
+    package func code(of id: VolumeID) -> ErasureCode? { storage(of: id).ownCode }
 
     /// Data of the volume with a lower stamp is cold. Snapshots can refer to a removed volume,
     /// which passes no barriers.

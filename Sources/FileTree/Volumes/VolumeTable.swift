@@ -100,7 +100,7 @@ package struct VolumeTable: Sendable {
         outer == inner || chain(inner).contains { $0.key == outer }
     }
 
-    func inherited<Value>(_ id: VolumeID, _ setting: (Volume) -> Value?) -> Value? {
+    private func inherited<Value>(_ id: VolumeID, _ setting: (Volume) -> Value?) -> Value? {
         for entry in chain(id) {
             if let value = setting(entry.volume) { return value }
         }

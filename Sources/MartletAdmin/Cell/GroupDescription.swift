@@ -18,21 +18,21 @@ extension GroupStatus {
     var unsound: [Column] { columns.filter { !$0.isSound } }
 }
 
-extension CellOverview {
-    /// The groups of the loaded sets, in ascending order.
-    var groups: [GroupStatus] {
-        Set(sets.flatMap(\.groups)).sorted { $0.id < $1.id }
+struct GroupDescription {
+    private let group: GroupStatus
+    private let overview: CellOverview
+
+    init(_ group: GroupStatus, _ overview: CellOverview) {
+        (self.group, self.overview) = (group, overview)
     }
 
-    var hostMap: HostMap {
-        HostMap(status.servers.map { ($0.id, $0.address) }, countsServers: storage.countsServers)
-    }
+    var summary: String { "group \(group.id) (\(group.code)) " + state }
 
-    func state(of group: GroupStatus) -> String {
+    private var state: String {
         // A column that was given up has a new disk, which never had its shards.
         let givenUp = group.columns.count(where: \.isGivenUp)
         let missing =
-            group.unsound.filter { !$0.isGivenUp }.map { name(of: $0.disk) }
+            group.unsound.filter { !$0.isGivenUp }.map { overview.name(of: $0.disk) }
             + (givenUp == 0 ? [] : [counted(givenUp, "abandoned disk")])
         let rebuild = group.replacement.map { "; its stripes are moving to group \($0)" } ?? ""
         guard !missing.isEmpty else { return "has all its shards" + rebuild }
@@ -42,26 +42,26 @@ extension CellOverview {
             + (group.spare() < 0 ? "" : rebuild)
     }
 
-    func text(_ group: GroupStatus) -> String {
+    var text: String {
         let rows = group.columns.enumerated().map { position, column in
             [
                 position < group.code.data ? "data" : "parity", "\(column.set)",
-                name(of: column.disk), "\(column.disk)",
-                server(of: column.disk)?.address.network ?? "-",
+                overview.name(of: column.disk), "\(column.disk)",
+                overview.server(of: column.disk)?.address.network ?? "-",
                 column.isSound ? "intact" : column.isGivenUp ? "given up" : "missing or damaged",
             ]
         }
         return
             "group \(group.id), code \(group.code), \(counted(group.stripes, "stripe")): "
-            + state(of: group) + "\n\n"
+            + state + "\n\n"
             + table([["SHARD", "SET", "CHUNK SERVER", "DISK", "ADDRESS", "STATE"]] + rows)
     }
 
-    func json(_ group: GroupStatus) -> JSON {
+    var json: JSON {
         let columns = group.columns.map { column in
             JSON([
                 "set": column.set.rawValue, "disk": "\(column.disk)",
-                "chunkserver": name(of: column.disk), "intact": column.isSound,
+                "chunkserver": overview.name(of: column.disk), "intact": column.isSound,
             ])
         }
         return JSON([

@@ -45,7 +45,9 @@ struct RedundancyReport {
 
     var text: String {
         guard degraded > 0 else { return setsText }
-        let groups = "\(degraded) groups lack shards, \(Amounts.human(rebuildBytes)) to rebuild"
+        let groups =
+            "shards are missing in \(counted(degraded, "group")), "
+            + "\(Amounts.human(rebuildBytes)) to rebuild"
         return lacking + waiting == 0 ? groups : setsText + "; " + groups
     }
 

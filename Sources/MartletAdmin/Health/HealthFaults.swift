@@ -39,7 +39,7 @@ extension CellOverview {
     /// The instances of a diagnostic finding; empty for other codes.
     func faults(_ code: HealthFinding.Code) -> [HealthFault] {
         diagnosedFaults(code) + grayFaults(code) + hostFaults(code) + space.faults(code)
-            + stripeFaults(code)
+            + StorageHealth(self).faults(code)
     }
 
     private func diagnosedFaults(_ code: HealthFinding.Code) -> [HealthFault] {

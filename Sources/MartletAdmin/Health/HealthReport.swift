@@ -226,7 +226,8 @@ extension CellOverview {
         }
         let known = facts.diagnosed.map(\.code)
         facts.diagnosed += HealthFinding.Code.allCases.filter {
-            !known.contains($0) && !(grayFaults($0) + hostFaults($0) + stripeFaults($0)).isEmpty
+            !known.contains($0)
+                && !(grayFaults($0) + hostFaults($0) + StorageHealth(self).faults($0)).isEmpty
         }.map(HealthFinding.diagnosed)
         facts.replaced = Set(replacedServers.map(\.id))
         facts.lost += replacedServers.flatMap(\.disks).map(\.disk)

@@ -104,7 +104,8 @@ struct HealthText {
                 + "; files that cannot be read in full: "
                 + abridged(undecodable.paths.map(printable), to: 20)
         case .copiesMisplaced:
-            return overview.misplacements(of: finding.sets).map(\.cause).joined(separator: "; ")
+            return StorageHealth(overview).misplacements(of: finding.sets).map(\.cause).joined(
+                separator: "; ")
         case .copyingBlocked:
             let reason = first?.task?.waits.map(overview.text) ?? service(of: first?.id)
             return "\(who): waiting for \(reason)"
@@ -203,7 +204,8 @@ struct HealthText {
         case .setUnderReplicated, .copyIncomplete, .copyingBlocked:
             return "martlet explain \(set)"
         case .copiesMisplaced:
-            return overview.misplacements(of: finding.sets).map(\.next).joined(separator: "; ")
+            return StorageHealth(overview).misplacements(of: finding.sets).map(\.next).joined(
+                separator: "; ")
         case .dataLost: return losses(byDamage: nextForLost, byRestore: restore.next)
         case .damagedRecords: return "martlet scrub status; if more damage appears, replace \(disk)"
         case .copiesDisputed: return "martlet scrub status, and martlet verify PATH"

@@ -1,10 +1,9 @@
-// The parts of `health` and `fsck` that concern stripes.
+// The degraded groups and the undecodable files, as `fsck` reports them.
 
 import Base
 import Client
 import Glibc
 import MartletKit
-import Placement
 import Wire
 
 /// The live files with a stripe that cannot be decoded now.
@@ -58,7 +57,7 @@ struct StripeFindings {
     }
 
     func lines(_ show: NameStyle, _ overview: CellOverview) -> [String] {
-        facts.degraded.map { "group \($0.id) (\($0.code)) \(overview.state(of: $0))\n" }
+        facts.degraded.map { GroupDescription($0, overview).summary + "\n" }
             + files.paths.map { "shards  \(show($0)): a stripe cannot be decoded now\n" }
     }
 
@@ -70,76 +69,9 @@ struct StripeFindings {
 
     func json(_ overview: CellOverview) -> JSON {
         JSON([
-            "degraded_groups": facts.degradedCount, "groups": facts.degraded.map(overview.json),
+            "degraded_groups": facts.degradedCount,
+            "groups": facts.degraded.map { GroupDescription($0, overview).json },
             "undecodable_files": files.count, "files": files.json,
         ])
-    }
-}
-
-extension CellOverview {
-    /// Servers in maintenance are expected to be down.
-    private var unplannedGroups: [GroupStatus] {
-        storage.degraded.filter { group in
-            group.spare() < 0
-                || group.unsound.contains { server(of: $0.disk).flatMap(maintenanceLeft) == nil }
-        }
-    }
-
-    /// The texts of COPIES_MISPLACED, for each of its causes that is present.
-    func misplacements(of sets: [SetID]) -> [(cause: String, next: String)] {
-        func names(_ ids: [SetID]) -> String { abridged(ids.map { "set \($0)" }) }
-        var found: [(cause: String, next: String)] = []
-        let shared = sets.filter { !storage.crowded.contains($0) && !storage.foreign.contains($0) }
-        if !shared.isEmpty {
-            let cause = "share a server, host or rack although another one is available"
-            found.append(("replicas of \(names(shared)) \(cause)", "martlet fsck --repair"))
-        }
-        if let first = storage.crowded.first {
-            let cause = "lie on a host that has more than its share of their stripes"
-            let next =
-                "the leader moves the shards when another host has a disk with room, and no "
-                + "server is in maintenance; martlet explain \(first)"
-            found.append(("the shards of \(names(storage.crowded)) \(cause)", next))
-        }
-        if let first = storage.foreign.first {
-            let disks = (set(first)?.configuration.members ?? []).map {
-                "\(name(of: $0)) (\(medium(of: $0)))"
-            }
-            let cause =
-                "\(names(storage.foreign)): data is on another medium than its volume asks for"
-                + (disks.isEmpty ? "" : "; set \(first) is on \(disks.joined(separator: ", "))")
-            let next =
-                "the leader moves the data when its medium has a disk with room on a suitable "
-                + "host: start or add such a disk, or correct the media (martlet chunkserver list)"
-            found.append((cause, next))
-        }
-        return found
-    }
-
-    func stripeFaults(_ code: HealthFinding.Code) -> [HealthFault] {
-        switch code {
-        case .shardsMissing:
-            guard let worst = unplannedGroups.first else { return [] }
-            let disks = unplannedGroups.flatMap(\.unsound).filter { !$0.isGivenUp }.map {
-                name(of: $0.disk)
-            }
-            return [
-                HealthFault(
-                    subjects: disks + unplannedGroups.map { "group \($0.id)" },
-                    text:
-                        "\(Amounts.human(storage.rebuildBytes)) of shards are missing in "
-                        + "\(counted(storage.degradedCount, "group")); group \(worst.id) "
-                        + "(\(worst.code)) \(state(of: worst))")
-            ]
-        case .codingBlocked:
-            return storage.blocked.map { blocked in
-                let volume = "volume \(String(name: blocked.path))"
-                return HealthFault(
-                    subjects: [volume],
-                    text: "the cold data of \(printable(volume)) stays in replicas, because "
-                        + "\(blocked.obstacle.text) for \(blocked.code)")
-            }
-        default: return []
-        }
     }
 }

@@ -160,9 +160,11 @@ extension CellOverview {
             movable.group = set.groups.last?.id
             return movable
         }
-        return SetListing(movable) { [view, hostMap] disk, column in
+        let hosts = HostMap(
+            status.servers.map { ($0.id, $0.address) }, countsServers: storage.countsServers)
+        return SetListing(movable) { [view] disk, column in
             (set(column.set)?.groups ?? []).allSatisfy { group in
-                ColumnSearch(GroupClass(group.code), in: view, hosts: hostMap).isSubstitute(
+                ColumnSearch(GroupClass(group.code), in: view, hosts: hosts).isSubstitute(
                     disk, for: column.members[0],
                     beside: group.columns.filter { $0.set != column.set }.map(\.disk))
             }

@@ -19,7 +19,7 @@ package struct ExplainReport: Report {
     private enum Content {
         case file(FileLocations, [SetExplanation])
         case set(SetExplanation)
-        case group(GroupStatus, CellOverview)
+        case group(GroupDescription)
         case servers([ServerExplanation])
     }
 
@@ -51,7 +51,7 @@ package struct ExplainReport: Report {
                 return
             }
             if let group = try overview.groups(of: [id], from: source).first {
-                content = .group(group, overview)
+                content = .group(GroupDescription(group, overview))
                 return
             }
             guard overview.status.servers.contains(where: { "\($0.id)" == name }) else {
@@ -68,7 +68,7 @@ package struct ExplainReport: Report {
     package func text(_ show: NameStyle) -> String {
         switch content {
         case .set(let set): return set.text
-        case .group(let group, let overview): return overview.text(group)
+        case .group(let group): return group.text
         case .servers(let servers): return servers.map(\.text).joined(separator: "\n\n")
         case .file(let file, let sets):
             var text = file.head(show)
@@ -89,7 +89,7 @@ package struct ExplainReport: Report {
         let fields =
             switch content {
             case .set(let set): set.json
-            case .group(let group, let overview): overview.json(group)
+            case .group(let group): group.json
             case .servers(let servers): JSON(["chunkservers": servers.map(\.json)])
             case .file(let file, let sets): file.json(sets: sets.map(\.json))
             }
@@ -157,7 +157,7 @@ private struct SetExplanation {
             "  \(set.chunks) chunks, \(Amounts.human(set.stored)) stored per replica", "",
             table(rows), "",
         ]
-        lines += set.groups.map { "a column of " + overview.text($0) + "\n" }
+        lines += set.groups.map { "a column of " + GroupDescription($0, overview).text + "\n" }
         if !places.others.isEmpty, set.groups.isEmpty {
             lines.append("not on:")
             lines += places.others.map {
@@ -185,7 +185,7 @@ private struct SetExplanation {
         return overview.json(set)
             + JSON([
                 "here_because": reasons, "not_on": others, "under_way": doing,
-                "groups": set.groups.map(overview.json),
+                "groups": set.groups.map { GroupDescription($0, overview).json },
             ])
     }
 }

@@ -114,7 +114,9 @@ package struct FileLocations {
     }
 
     func groupsText(atMost count: Int) -> String {
-        groups.prefix(count).map { "\n\nchunks \(Self.ranges($1)): " + overview.text($0) }.joined()
+        groups.prefix(count).map {
+            "\n\nchunks \(Self.ranges($1)): " + GroupDescription($0, overview).text
+        }.joined()
     }
 
     package func text(_ show: NameStyle) -> String {
@@ -138,7 +140,9 @@ package struct FileLocations {
             "id": attributes.inode.rawValue, "path": path, "kind": "\(attributes.kind)",
             "size": attributes.size, "goal": goal.members, "chunks": chunkCount,
             "fewest_copies": fewestCopies, "stored_estimate": storedEstimate, "sets": sets,
-            "groups": groups.map { overview.json($0) + JSON(["file_chunks": $1]) },
+            "groups": groups.map {
+                GroupDescription($0, overview).json + JSON(["file_chunks": $1])
+            },
         ])
     }
 

@@ -20,7 +20,7 @@ package struct StopReport: JSONConvertible {
         self.overview = overview
         self.servers = servers
         let disks = Set(servers.flatMap(\.disks).map(\.disk))
-        let groups = overview.groups.filter { group in
+        let groups = Set(overview.sets.flatMap(\.groups)).sorted { $0.id < $1.id }.filter { group in
             group.isUndecodable(without: disks)
                 && group.columns.contains { disks.contains($0.disk) }
         }

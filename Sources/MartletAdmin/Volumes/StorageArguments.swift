@@ -3,8 +3,7 @@
 
 package import Base
 package import MartletKit
-package import VolumeTools
-import Wire
+package import Wire
 
 extension StorageOptions {
     package enum Name: CaseIterable {
@@ -42,29 +41,29 @@ extension StorageOptions {
     }
 }
 
-extension VolumeService {
-    /// Refuses new options of a volume that do not fit the cell. `outer` encloses the volume.
-    /// Returns a choice if the options name a new code, or a new medium for its stripes.
+extension StorageReport {
+    package subscript(volume: VolumeID) -> VolumeStorage? { volumes.first { $0.volume == volume } }
+
+    /// Refuses new options of a volume that do not fit the cell. The report must cover `outer`,
+    /// which encloses the volume. Returns a choice if the options name a new code, or a new medium
+    /// for its stripes.
     package func check(
         _ new: StorageOptions, replacing old: StorageOptions, in outer: VolumeID, goal: Redundancy,
         isNewGoal: Bool = false
     ) throws(MartletError) -> CodeChoice? {
-        guard let cell = try storage(of: outer == .none ? [] : [outer]) else { throw .olderMasters }
-        let inherited = cell.volumes.first?.effective ?? StorageOptions()
+        let inherited = self[outer]?.effective ?? StorageOptions()
         if let medium = new.inheriting(inherited).medium,
             isNewGoal || new.medium != nil && new.medium != old.medium
         {
-            try cell.check(medium, for: goal)
+            try check(medium, for: goal)
         }
         guard let groups = new.inheriting(inherited).groupClass,
             new.ownCode != nil && new.ownCode != old.ownCode
                 || new.coldMedium != nil && groups != old.inheriting(inherited).groupClass
         else { return nil }
-        return try CodeChoice(groups, in: cell)
+        return try CodeChoice(groups, in: self)
     }
-}
 
-extension StorageReport {
     var hostNoun: String { countsServers ? "chunk server" : "host" }
 
     /// The number of disks of each host that has the medium. Nil stands for any medium.
@@ -73,7 +72,7 @@ extension StorageReport {
     }
 
     /// The medium must separate the replicas as well as all disks would.
-    fileprivate func check(_ medium: Medium, for goal: Redundancy) throws(MartletError) {
+    private func check(_ medium: Medium, for goal: Redundancy) throws(MartletError) {
         let own = diskCounts(on: medium)
         let (found, disks) = (own.count, own.reduce(0, +))
         let needed = (

@@ -17,7 +17,7 @@ struct RecentLookups: Sendable {
             guard session != first else { return }
             let index = others.sortedIndex { $0 < session }
             guard index == others.count || others[index] != session else { return }
-            // Growing from one element would allocate four times for a few sessions.
+            // One allocation then holds the first few sessions.
             if others.isEmpty { others.reserveCapacity(7) }
             others.insert(session, at: index)
         }

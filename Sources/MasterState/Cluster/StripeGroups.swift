@@ -23,10 +23,6 @@ extension MasterState {
         return (hosts(countsServers: isOneMachine, without: cluster.draining), isOneMachine)
     }
 
-    package func groupClass(of group: StripeGroup) -> GroupClass {
-        GroupClass(group.code, on: cluster.setClass(of: group.columns[0]).medium)
-    }
-
     /// The code that the options would give a volume, unless the volume names it already.
     private func newCode(in options: StorageOptions, of volume: VolumeID) -> ErasureCode? {
         options.ownCode == tree.volumes[volume]?.storage.ownCode ? nil : options.ownCode
@@ -83,7 +79,7 @@ extension MasterState {
     {
         let (old, code) = (id.flatMap { tree.stripes[$0] }, kind.code)
         guard tree.hasCodes, targets.count == code.width,
-            id == nil || old?.takesStripes == true && old.map(groupClass) == kind
+            id == nil || old?.takesStripes == true && old?.groupClass == kind
         else { return .conflict }
         let kept = targets.indices.compactMap { targets[$0] == nil ? old?.columns[$0] : nil }
         let new = targets.compactMap(\.self)
@@ -95,7 +91,7 @@ extension MasterState {
             target.map { cluster.createColumn(on: $0, for: kind.medium) } ?? rest.removeFirst()
         }
         tree.addGroup(
-            StripeGroup(cluster.takeSetID(), code: code, columns: columns), replacing: id)
+            StripeGroup(cluster.takeSetID(), kind, columns: columns), replacing: id)
         for column in old?.columns ?? [] where !kept.contains(column) {
             guard let disk = cluster.set(column)?.configuration.primary else { continue }
             cluster.note(.shardsRebuilding, on: disk, &events)
@@ -136,9 +132,7 @@ extension MasterState {
     /// Executes a change of volumes, with the parts that concern the cluster map and the archive.
     mutating func perform(
         storage change: VolumeChange, by session: SessionID, _ context: ChangeContext
-    )
-        throws(FileError) -> Outcome?
-    {
+    ) throws(FileError) -> Outcome? {
         guard format >= Feature.coding.format else { return nil }
         switch change {
         case .setStorage(let volume, let options):

@@ -96,7 +96,7 @@ extension Repairer {
         if state.record.isColumn,
             let group = context.metadata.tree.stripes.groups(listing: state.id).last
         {
-            return cluster.columnSearch(for: group, context).pick(
+            return cluster.columnSearch(for: group).pick(
                 beside: context.metadata.disks(of: group.columns, except: state.id),
                 random: &random,
                 isAllowed: { $0.hasRoom(for: bytes) && isAllowed($0.id) },

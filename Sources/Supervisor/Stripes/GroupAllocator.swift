@@ -82,11 +82,9 @@ struct GroupAllocator: Sendable {
         -> [ClusterView.Disk]?
     {
         guard let group = context.metadata.tree.stripes[id] else { return nil }
-        let (state, kind) = (
-            GroupState(group, cluster.sets, context), context.metadata.groupClass(of: group)
-        )
+        let state = GroupState(group, cluster.sets, context)
         let disks = state.disks.compactMap(cluster.views.cell.disk).filter {
-            Self.isEligible($0, for: kind, cluster, context)
+            Self.isEligible($0, for: group.groupClass, cluster, context)
         }
         return state.hasRoom(context) && disks.count == group.code.width ? disks : nil
     }
@@ -128,7 +126,7 @@ struct GroupAllocator: Sendable {
     ) {
         var (kept, counts) = (Set<SetID>(), [DiskID: Int]())
         func keep(_ id: SetID, _ context: MasterContext) {
-            guard context.metadata.tree.stripes[id].map(context.metadata.groupClass) == kind,
+            guard context.metadata.tree.stripes[id]?.groupClass == kind,
                 let disks = usableDisks(of: id, cluster, context)
             else { return }
             kept.insert(id)

@@ -140,8 +140,7 @@ package struct GroupKeeper: Sendable {
         let isObsolete =
             isUnused
             && (!group.takesStripes
-                || !context.metadata.tree.volumes.groupClasses.contains(
-                    context.metadata.groupClass(of: group)))
+                || !context.metadata.tree.volumes.groupClasses.contains(group.groupClass))
         if isObsolete || isUnused && !bad.isEmpty {
             if context.metadata.mayEnd(group) { submit(.endGroup(group.key), [], group, &context) }
         } else if !bad.isEmpty, group.takesStripes {
@@ -237,7 +236,7 @@ package struct GroupKeeper: Sendable {
     ) -> DiskID? {
         var random = context.random
         defer { context.random = random }
-        return cluster.columnSearch(for: state.group, context).pick(
+        return cluster.columnSearch(for: state.group).pick(
             beside: others, random: &random,
             isAllowed: {
                 cluster.takesShards($0, context) && $0.hasRoom(for: state.stored) && isAllowed($0)
@@ -249,7 +248,7 @@ package struct GroupKeeper: Sendable {
     private mutating func spread(
         _ state: GroupState, _ cluster: LiveCluster, _ context: inout MasterContext
     ) -> SetID? {
-        let (search, disks) = (cluster.columnSearch(for: state.group, context), state.disks)
+        let (search, disks) = (cluster.columnSearch(for: state.group), state.disks)
         let most = search.crowding(of: disks)
         guard most > 1,
             let position = disks.firstIndex(where: {
@@ -262,7 +261,7 @@ package struct GroupKeeper: Sendable {
             return most > state.group.code.parity ? column : nil
         }
         guard admitSearch(for: state.group) else { return faults[state.group.key]?.crowded }
-        let medium = context.metadata.groupClass(of: state.group).medium
+        let medium = state.group.groupClass.medium
         let better = target(beside: others, for: state, cluster, &context) {
             search.neighbours(of: $0.id, among: others) < most - 1
                 && $0.usedPercent < Limits.nearlyFullPercent
@@ -290,8 +289,8 @@ package struct GroupKeeper: Sendable {
         let disks = targets.compactMap(\.self)
         let names = disks.map { cluster.servers.name(of: $0, context) }.joined(separator: ", ")
         if group.stripes > 0 { context.report("group \(group.key): rebuilding shards on \(names)") }
-        let groupClass = context.metadata.groupClass(of: group)
-        submit(.createGroup(groupClass, targets, replacing: group.key), disks, group, &context)
+        submit(
+            .createGroup(group.groupClass, targets, replacing: group.key), disks, group, &context)
     }
 
     private mutating func submit(
@@ -319,8 +318,7 @@ package struct GroupKeeper: Sendable {
 
     package func chooseGroup(
         _ groupClass: GroupClass, length: UInt32, random: inout SeededRandom,
-        _ cluster: LiveCluster,
-        _ context: MasterContext
+        _ cluster: LiveCluster, _ context: MasterContext
     ) -> SetID? {
         allocator.choose(groupClass, length: length, random: &random, cluster, context)
     }
@@ -332,7 +330,6 @@ package struct GroupKeeper: Sendable {
     /// Whether the stripes of a group could be decoded at its last review.
     package func isReadable(_ group: SetID) -> Bool { !degraded[0].contains(group) }
 
-    /// The facts about groups.
     package func facts(_ cluster: LiveCluster, _ context: MasterContext) -> StorageFacts {
         let stripes = context.metadata.tree.stripes
         var facts = StorageFacts()

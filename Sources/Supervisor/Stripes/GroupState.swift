@@ -80,8 +80,8 @@ extension ClusterView.Disk {
 }
 
 extension LiveCluster {
-    func columnSearch(for group: StripeGroup, _ context: MasterContext) -> ColumnSearch {
-        ColumnSearch(context.metadata.groupClass(of: group), in: views.cell, hosts: views.hosts)
+    func columnSearch(for group: StripeGroup) -> ColumnSearch {
+        ColumnSearch(group.groupClass, in: views.cell, hosts: views.hosts)
     }
 
     /// Whether the disk can take new shards now.
@@ -97,7 +97,7 @@ extension LiveCluster {
     ) -> Bool {
         context.metadata.tree.stripes.groups(listing: column).allSatisfy { group in
             let others = context.metadata.disks(of: group.columns, except: column)
-            let search = columnSearch(for: group, context)
+            let search = columnSearch(for: group)
             return source.map { search.isSubstitute(disk, for: $0, beside: others) }
                 ?? search.admits(disk, beside: others)
         }

@@ -42,7 +42,7 @@ package enum VolumeQuery: Hashable, Coded {
     /// One name of each inode. -> places
     case places(BarrierNumber, [InodeID])
     /// Work for a layer worker. `declined` lists its last merges that were not worth the copying,
-    /// and its rebuilds that failed. -> jobs
+    /// and its jobs for stripes that failed. -> jobs
     case jobs(declined: [LayerJob])
     /// One page of the files below their goal, from an inode slot on. -> shortfalls
     case shortfalls(from: UInt64)

@@ -91,17 +91,17 @@ struct VolumeOptions: ParsableArguments {
     ) throws(MartletError) {
         let isGiven = code ?? coldAfter ?? media ?? coldMedia != nil
         guard isGiven || goal != nil else { return }
-        guard let cell = try service.storage(of: volume.map { [$0.volume.id] } ?? []) else {
+        let outer = try service.enclosingVolume(of: path)
+        guard let cell = try service.storage(of: [volume, outer].compactMap { $0?.volume.id })
+        else {
             if isGiven { throw .olderMasters }
             return
         }
-        let (old, outer) = (
-            cell.volumes.first?.options ?? StorageOptions(), try service.enclosingVolume(of: path)
-        )
+        let old = volume.flatMap { cell[$0.volume.id] }?.options ?? StorageOptions()
         let own = goal == nil ? volume?.goal : goal.flatMap { UInt8($0) }
         let replicas = Redundancy(stored: own ?? outer?.goal ?? cell.cellGoal)
         guard
-            let choice = try service.check(
+            let choice = try cell.check(
                 applied(to: old), replacing: old, in: outer?.volume.id ?? .none, goal: replicas,
                 isNewGoal: goal != nil && replicas.members != Int(volume?.goal ?? 0))
         else { return }
