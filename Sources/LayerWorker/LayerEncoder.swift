@@ -93,20 +93,23 @@ struct LayerEncoder: Sendable {
         let positions = new.columns.indices.filter { new.columns[$0] != old.columns[$0] }
         var writer = ShardWriter(target, confirming: layer, metadata, data)
         var manifest: StripeManifest?
-        for position in positions {
-            for first in stride(from: 0, to: old.rows, by: StripeEncoder.window) {
-                let rows = first..<min(first + StripeEncoder.window, old.rows)
-                switch try recover(rows, in: position, of: layer) {
+        for first in stride(from: 0, to: old.rows, by: StripeEncoder.window) {
+            let rows = (first..<old.rows).prefix(StripeEncoder.window)
+            var blocks = [[Extent]](repeating: [], count: new.columns.count)
+            var sources: ShardBlocks?
+            for position in positions {
+                switch try recover(rows, in: position, of: layer, known: sources) {
                 case nil: return .outdated
                 case .failure(.unavailable): throw .timedOut
                 // The stripe stays in its group, whose lost columns let the audit name its files.
                 case .failure(.damaged), .failure(.givenUp): throw .io
                 case .success(let found):
-                    manifest = found.manifest
-                    let blocks = new.columns.indices.map { $0 == position ? found.blocks : [] }
-                    guard try writer.write(blocks, deadline) else { return .outdated }
+                    (manifest, blocks[position], sources) = (
+                        found.manifest, found.blocks, found.sources
+                    )
                 }
             }
+            guard try writer.write(blocks, deadline) else { return .outdated }
         }
         guard let manifest, let stored = try writer.finish(positions, manifest, deadline) else {
             return .outdated
@@ -115,11 +118,11 @@ struct LayerEncoder: Sendable {
     }
 
     /// If many shards are damaged in different rows, each row may still have k intact ones.
-    private func recover(_ rows: Range<Int>, in position: Int, of layer: ChunkLayer)
-        throws(FileError) -> StripeReader.Recovered?
-    {
+    private func recover(
+        _ rows: Range<Int>, in position: Int, of layer: ChunkLayer, known: ShardBlocks? = nil
+    ) throws(FileError) -> StripeReader.Recovered? {
         let whole = try data.source.stripes.recover(
-            ShardRead(position: position, rows: rows), of: layer,
+            ShardRead(position: position, rows: rows), of: layer, known: known,
             in: metadata.masters.session(deadline), deadline)
         guard case .failure(let fault)? = whole, fault > .unavailable, rows.count > 1 else {
             return whole
@@ -128,7 +131,7 @@ struct LayerEncoder: Sendable {
         let first = try recover(rows.lowerBound..<middle, in: position, of: layer)
         guard case .success(let head)? = first else { return first }
         return try recover(middle..<rows.upperBound, in: position, of: layer)?.map {
-            ($0.manifest, head.blocks + $0.blocks)
+            ($0.manifest, head.blocks + $0.blocks, $0.sources)
         }
     }
 }

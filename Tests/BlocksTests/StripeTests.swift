@@ -40,6 +40,11 @@ private struct CodedLayer {
     func recover(_ rows: Range<Int>, of position: Int, order: [Int], down: [Int] = [])
         -> ShardRecovery.Step
     {
+        recovery(rows, of: position, order: order, down: down).next()
+    }
+
+    func recovery(_ rows: Range<Int>, of position: Int, order: [Int], down: [Int]) -> ShardRecovery
+    {
         var recovery = ShardRecovery(
             ShardRead(position: position, rows: rows), of: id, stripe, manifest: nil, order: order)
         while case .read(let reads) = recovery.next() {
@@ -52,7 +57,7 @@ private struct CodedLayer {
                 recovery.receive(pieces, count: read.rows.count, for: read)
             }
         }
-        return recovery.next()
+        return recovery
     }
 
     func stored(_ rows: Range<Int>, of position: Int) -> ShardRecovery.Step {
@@ -76,19 +81,16 @@ private struct CodedLayer {
     func patterns() {
         var random = SeededRandom(seed: 1)
         for code in ErasureCode.all {
-            let arithmetic = ReedSolomon(code)
             let data = (0..<code.data).map { _ in
-                (0..<97).map { _ in UInt8(truncatingIfNeeded: random.next()) }
+                ArraySlice((0..<97).map { _ in UInt8(truncatingIfNeeded: random.next()) })
             }
-            let shards =
-                data
-                + arithmetic.compute(Array(code.data..<code.width), from: Array(data.indices), data)
+            let shards = data + ReedSolomon(code).compute(data)
             let patterns = (1...code.parity).flatMap { subsets(of: 0..<code.width, size: $0) }
             let failed = patterns.filter { lost in
                 let left = shards.indices.filter { !lost.contains($0) }.shuffled(using: &random)
                 let sources = Array(left.prefix(code.data))
-                return arithmetic.compute(lost, from: sources, sources.map { shards[$0] })
-                    != lost.map { shards[$0] }
+                let decoder = ReedSolomon(code, computing: lost, from: sources)
+                return decoder.compute(sources.map { shards[$0] }) != lost.map { shards[$0] }
             }
             #expect(failed.isEmpty, "\(code)")
         }
@@ -124,8 +126,7 @@ private struct CodedLayer {
                 return UInt8(truncatingIfNeeded: (31 + byte) * shard + square + 1)
             }
         }
-        let parity = ReedSolomon(code).compute(
-            Array(code.data..<code.width), from: Array(data.indices), data)
+        let parity = ReedSolomon(code).compute(data.map { $0[...] })
         #expect(parity.map { Array($0.prefix(8) + $0.suffix(8)).hexadecimal } == expected)
     }
 
@@ -207,14 +208,24 @@ private struct CodedLayer {
         #expect(layer.recover(0..<1, of: 0, order: order) == .failed(.damaged))
     }
 
+    @Test("The sources of one lost shard yield a second one without further reads")
+    func sharedSources() throws {
+        let (layer, order) = (try CodedLayer(usual, fullBlocks(8)), [1, 2, 3, 5])
+        let first = layer.recovery(0..<2, of: 0, order: order, down: [])
+        let second = ShardRecovery(
+            ShardRead(position: 4, rows: 0..<2), of: layer.id, layer.stripe,
+            manifest: first.manifest, order: order, known: first.blocks)
+        let isDecoded = second.next() == layer.stored(0..<2, of: 4)
+        #expect(isDecoded)
+    }
+
     @Test("The check of new parity notices a wrong byte in each parity shard (E10)")
     func wrongParity() throws {
         for code in [usual, try #require(ErasureCode("2+4"))] {
             let layer = try CodedLayer(code, [nil])
             let encoder = StripeEncoder(layer.id, layer.stripe)
-            let data = (0..<code.data).map { [UInt8](repeating: UInt8($0), count: 100) }
-            let parity = ReedSolomon(code).compute(
-                Array(code.data..<code.width), from: Array(data.indices), data)
+            let data = (0..<code.data).map { ArraySlice(repeating: UInt8($0), count: 100) }
+            let parity = ReedSolomon(code).compute(data)
             #expect(encoder.decodes(data, from: parity))
             for position in parity.indices {
                 var wrong = parity

@@ -4,44 +4,51 @@
 package import Base
 internal import CISAL
 
+/// Computes some shards of a stripe from k others.
 package struct ReedSolomon: Sendable {
-    private let data: Int
-    /// One row of `data` coefficients for each shard.
-    private let matrix: [UInt8]
+    private let sourceCount: Int
+    private let targetCount: Int
+    /// The tables depend on the processor, so they are never stored.
+    private let tables: [UInt8]
 
-    package init(_ code: ErasureCode) {
-        var matrix = [UInt8](repeating: 0, count: code.width * code.data)
-        gf_gen_cauchy1_matrix(&matrix, Int32(code.width), Int32(code.data))
-        (data, self.matrix) = (code.data, matrix)
+    package init(_ code: ErasureCode, computing targets: [Int], from sources: [Int]) {
+        precondition(sources.count == code.data && !targets.isEmpty, "k shards yield the others")
+        var coefficients = Self.coefficients(code, of: targets, from: sources)
+        var tables = [UInt8](repeating: 0, count: 32 * coefficients.count)
+        ec_init_tables(Int32(code.data), Int32(targets.count), &coefficients, &tables)
+        (sourceCount, targetCount, self.tables) = (code.data, targets.count, tables)
     }
 
-    /// Computes the same byte range of the `targets` from that range of k other shards. All inputs
-    /// have the same length.
-    package func compute(_ targets: [Int], from sources: [Int], _ inputs: [[UInt8]]) -> [[UInt8]] {
-        precondition(sources.count == data && inputs.count == data, "a stripe needs k shards")
+    /// Computes the parity shards.
+    package init(_ code: ErasureCode) {
+        self.init(code, computing: Array(code.data..<code.width), from: Array(0..<code.data))
+    }
+
+    /// Takes the same byte range of each source, and returns that range of each target.
+    package func compute(_ inputs: [ArraySlice<UInt8>]) -> [ArraySlice<UInt8>] {
         let length = inputs[0].count
-        precondition(inputs.allSatisfy { $0.count == length }, "shards of different lengths")
-        guard length > 0, !targets.isEmpty else { return targets.map { _ in [] } }
-        var coefficients = coefficients(of: targets, from: sources)
-        // The tables depend on the processor, so they are never stored.
-        var tables = [UInt8](repeating: 0, count: 32 * coefficients.count)
-        ec_init_tables(Int32(data), Int32(targets.count), &coefficients, &tables)
-        var outputs: [[UInt8]] = []
+        precondition(
+            inputs.count == sourceCount && length > 0 && inputs.allSatisfy { $0.count == length },
+            "each source has the same number of bytes")
+        var outputs: [ArraySlice<UInt8>] = []
         Self.withPointers(to: inputs[...], []) { sources in
-            Self.withNewBuffers(targets.count, length, [], &outputs) { results in
-                var (sources, results) = (sources, results)
+            Self.withNewBuffers(targetCount, length, [], &outputs) { results in
+                var (tables, sources, results) = (tables, sources, results)
                 ec_encode_data(
-                    Int32(length), Int32(data), Int32(targets.count), &tables, &sources, &results)
+                    Int32(length), Int32(sourceCount), Int32(targetCount), &tables, &sources,
+                    &results)
             }
         }
         return outputs
     }
 
-    private func row(_ position: Int) -> ArraySlice<UInt8> {
-        matrix[position * data..<(position + 1) * data]
-    }
-
-    private func coefficients(of targets: [Int], from sources: [Int]) -> [UInt8] {
+    private static func coefficients(_ code: ErasureCode, of targets: [Int], from sources: [Int])
+        -> [UInt8]
+    {
+        let data = code.data
+        var matrix = [UInt8](repeating: 0, count: code.width * data)
+        gf_gen_cauchy1_matrix(&matrix, Int32(code.width), Int32(data))
+        func row(_ position: Int) -> ArraySlice<UInt8> { matrix[(position * data)...].prefix(data) }
         // The inversion destroys its input.
         var selected = sources.flatMap(row)
         var inverse = selected
@@ -60,7 +67,7 @@ package struct ReedSolomon: Sendable {
 
     /// ISA-L only reads its sources, although it is declared to take mutable memory.
     private static func withPointers(
-        to buffers: ArraySlice<[UInt8]>, _ found: Pointers, _ body: (Pointers) -> Void
+        to buffers: ArraySlice<ArraySlice<UInt8>>, _ found: Pointers, _ body: (Pointers) -> Void
     ) {
         guard let first = buffers.first else { return body(found) }
         first.withUnsafeBufferPointer {
@@ -71,7 +78,7 @@ package struct ReedSolomon: Sendable {
 
     /// `body` must initialize all buffers. `outputs` gets them in the order of its pointers.
     private static func withNewBuffers(
-        _ count: Int, _ length: Int, _ found: Pointers, _ outputs: inout [[UInt8]],
+        _ count: Int, _ length: Int, _ found: Pointers, _ outputs: inout [ArraySlice<UInt8>],
         _ body: (Pointers) -> Void
     ) {
         guard count > 0 else { return body(found) }
@@ -79,6 +86,6 @@ package struct ReedSolomon: Sendable {
             withNewBuffers(count - 1, length, [memory.baseAddress] + found, &outputs, body)
             initialized = length
         }
-        outputs.append(buffer)
+        outputs.append(buffer[...])
     }
 }

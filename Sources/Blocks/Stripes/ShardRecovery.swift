@@ -41,17 +41,17 @@ package struct ShardRecovery: Sendable {
     private let target: ShardRead
     private let order: [Int]
     private var faults: [Int: ShardFault] = [:]
-    /// The verified blocks, by position and row.
-    private var blocks: [[Int: Extent]]
+    package private(set) var blocks: ShardBlocks
 
     /// `order` lists the shards to use, the best first. Without rows, only the manifest is read.
+    /// The `known` blocks of an earlier recovery are not read again.
     package init(
         _ target: ShardRead, of layer: ChunkID, _ stripe: Stripe, manifest: StripeManifest?,
-        order: [Int]
+        order: [Int], known: ShardBlocks? = nil
     ) {
         (self.target, self.layer, self.stripe) = (target, layer, stripe)
         (self.manifest, self.order) = (manifest, order)
-        blocks = Array(repeating: [:], count: stripe.code.width)
+        blocks = known ?? Array(repeating: [:], count: stripe.code.width)
     }
 
     package func next() -> Step {
@@ -78,7 +78,7 @@ package struct ShardRecovery: Sendable {
         guard sources.count == data.count else {
             return .failed(failure(needing: data.count, besides: sources))
         }
-        return fetch(range, from: sources, manifest) ?? decode(range, from: sources, manifest)
+        return fetch(range, from: sources, manifest) ?? decode(from: sources, manifest)
     }
 
     /// Takes a reply that covers the first `count` rows of its read.
@@ -136,24 +136,11 @@ package struct ShardRecovery: Sendable {
         return reads.isEmpty ? nil : .read(reads)
     }
 
-    private func decode(_ range: Range<Int>, from sources: [Int], _ manifest: StripeManifest)
-        -> Step
-    {
-        let inputs = sources.map { position in
-            var bytes: [UInt8] = []
-            bytes.reserveCapacity(range.count)
-            for row in manifest.rows(covering: range, in: position) {
-                let skipped = max(0, range.lowerBound - manifest.offset(of: row, in: position))
-                bytes += (blocks[position][row]?.payload ?? []).dropFirst(skipped)
-                    .prefix(range.count - bytes.count)
-            }
-            bytes += repeatElement(0, count: range.count - bytes.count)
-            return bytes
-        }
-        let stream = ReedSolomon(stripe.code).compute([target.position], from: sources, inputs)[0]
+    private func decode(from sources: [Int], _ manifest: StripeManifest) -> Step {
+        let decoder = ReedSolomon(stripe.code, computing: [target.position], from: sources)
         return assemble(manifest) { row, entry in
-            let start = manifest.offset(of: row, in: target.position) - range.lowerBound
-            let payload = stream[start..<start + Int(entry.size)]
+            let range = manifest.bytes(of: row..<row + 1, in: target.position)
+            let payload = decoder.compute(sources.map { manifest.stream(range, of: $0, blocks) })[0]
             guard entry.matches(payload) else { return nil }
             return try? BlockCodec.extent(
                 payload, entry.codec, length: entry.length, at: place(of: row, entry))

@@ -14,14 +14,25 @@ package struct StripeEncoder: Sendable {
     package private(set) var manifest: StripeManifest
     private let stripe: Stripe
     private let arithmetic: ReedSolomon
-    /// The bytes of each data shard's stream that no parity covers yet.
-    private var streams: [[UInt8]]
+    /// Each of these decodes the first data shards from up to k parity shards, and from the rest.
+    private let checks: [(parity: Range<Int>, decoder: ReedSolomon)]
+    /// The blocks of the data shards that parity does not cover completely yet.
+    private var pending: ShardBlocks
 
     package init(_ layer: ChunkID, _ stripe: Stripe) {
+        let code = stripe.code
         (manifest, self.stripe) = (StripeManifest(of: layer, stripe), stripe)
-        arithmetic = ReedSolomon(stripe.code)
-        streams = Array(repeating: [], count: stripe.code.data)
+        (arithmetic, pending) = (ReedSolomon(code), Array(repeating: [:], count: code.data))
+        checks = stride(from: 0, to: code.parity, by: code.data).map { first in
+            let used = (first..<code.parity).prefix(code.data)
+            let sources = used.map { code.data + $0 } + Array(used.count..<code.data)
+            return (used, ReedSolomon(code, computing: Array(0..<used.count), from: sources))
+        }
     }
+
+    private func length(of position: Int) -> Int { manifest.offset(of: stripe.rows, in: position) }
+    /// The number of bytes of each stream that parity covers.
+    private var covered: Int { length(of: stripe.code.data) }
 
     private func isComplete(_ position: Int) -> Bool {
         manifest.entries[position].count == stripe.rows
@@ -29,7 +40,7 @@ package struct StripeEncoder: Sendable {
 
     /// The blocks of the layer that `add` needs next, in this order. Empty at the end.
     package var wantedBlocks: [Int] {
-        streams.indices.filter { streams[$0].count < Self.window * Limits.block }.flatMap {
+        pending.indices.filter { length(of: $0) - covered < Self.window * Limits.block }.flatMap {
             position in
             (manifest.entries[position].count..<stripe.rows).prefix(Self.window).map {
                 position * stripe.rows + $0
@@ -48,55 +59,43 @@ package struct StripeEncoder: Sendable {
             (extent.chunk, extent.block) = (stripe.shard(position).chunk, UInt16(row))
             (extent.fileEnd, extent.modified) = (0, .zero)
             shards[position].append(extent)
-            streams[position].reserveCapacity(Self.window * Limits.block)
-            streams[position] += extent.payload
+            pending[position][row] = extent
         }
         try addParity(to: &shards)
         return shards
     }
 
     private mutating func addParity(to shards: inout [[Extent]]) throws(WrongParity) {
-        let shortest = streams.indices.filter { !isComplete($0) }.map { streams[$0].count }.min()
-        let length = shortest.map { $0 - $0 % Limits.block } ?? streams.map(\.count).max() ?? 0
-        let data = streams.indices.map { take(length, of: $0) }
-        let positions = Array(stripe.code.data..<stripe.code.width)
-        let parity = arithmetic.compute(positions, from: Array(data.indices), data)
-        for (position, bytes) in zip(positions, parity) {
-            for start in stride(from: 0, to: length, by: Limits.block) {
+        let shortest = pending.indices.filter { !isComplete($0) }.map(length).min()
+        let end = shortest.map { $0 - $0 % Limits.block } ?? pending.indices.map(length).max() ?? 0
+        for start in stride(from: covered, to: end, by: Limits.block) {
+            let range = (start..<end).prefix(Limits.block)
+            let data = pending.indices.map { manifest.stream(range, of: $0, pending) }
+            let parity = arithmetic.compute(data)
+            for (position, bytes) in zip(data.count..., parity) {
                 let extent = BlockCodec.encode(
-                    raw: bytes[start...].prefix(Limits.block),
-                    as: UInt16(manifest.entries[position].count), of: stripe.shard(position).chunk)
+                    raw: bytes, as: UInt16(start / Limits.block), of: stripe.shard(position).chunk)
                 manifest.append(StripeManifest.Entry(extent), to: position)
                 shards[position].append(extent)
             }
+            // This follows the checksums, so that those cover every later change of the bytes.
+            guard decodes(data, from: parity) else { throw WrongParity() }
         }
-        // This follows the checksums, so that those cover every later change of the bytes.
-        guard decodes(data, from: parity) else { throw WrongParity() }
+        pending = pending.enumerated().map { position, blocks in
+            blocks.filter { manifest.offset(of: $0.key + 1, in: position) > end }
+        }
     }
 
-    /// Removes the first bytes of a stream, and pads them with zeros.
-    private mutating func take(_ length: Int, of position: Int) -> [UInt8] {
-        let rest = Array(streams[position].dropFirst(length))
-        var bytes = exchange(&streams[position], with: rest)
-        bytes.removeLast(rest.count)
-        bytes += repeatElement(0, count: length - bytes.count)
-        return bytes
-    }
-
-    /// Replaces data shards with every parity shard in turn, up to k at a time.
-    package func decodes(_ data: [[UInt8]], from parity: [[UInt8]]) -> Bool {
-        stride(from: 0, to: parity.count, by: data.count).allSatisfy { first in
-            let used = parity.indices[first...].prefix(data.count)
-            let (erased, kept) = (0..<used.count, used.count..<data.count)
-            let sources = used.map { data.count + $0 } + kept
-            let decoded = arithmetic.compute(
-                Array(erased), from: sources, Array(parity[used] + data[kept]))
-            return decoded.elementsEqual(data[erased], by: Self.areEqual)
+    /// Whether every parity shard yields the data again.
+    package func decodes(_ data: [ArraySlice<UInt8>], from parity: [ArraySlice<UInt8>]) -> Bool {
+        checks.allSatisfy { used, decoder in
+            decoder.compute(Array(parity[used]) + data[used.count...])
+                .elementsEqual(data[..<used.count], by: Self.areEqual)
         }
     }
 
     /// The checksum is several times faster than a comparison of the elements.
-    private static func areEqual(_ left: [UInt8], _ right: [UInt8]) -> Bool {
+    private static func areEqual(_ left: ArraySlice<UInt8>, _ right: ArraySlice<UInt8>) -> Bool {
         left.count == right.count && Checksum(of: left) == Checksum(of: right)
     }
 }

@@ -5,6 +5,9 @@
 
 package import Base
 
+/// Verified blocks of a stripe, by position and row.
+package typealias ShardBlocks = [[Int: Extent]]
+
 package struct StripeManifest: Hashable, Sendable {
     /// A stored block.
     struct Entry: Hashable, Sendable {
@@ -58,6 +61,22 @@ package struct StripeManifest: Hashable, Sendable {
         let first = starts.sortedIndex(notBelow: { $0 <= bytes.lowerBound }) - 1
         return (first..<entries[position].count).prefix { starts[$0] < bytes.upperBound }
             .filter { !bytes.isEmpty && starts[$0 + 1] > starts[$0] }
+    }
+
+    /// A range of a shard's stream, padded with zeros. `blocks` has the rows that cover it. A range
+    /// within one block is not copied.
+    func stream(_ range: Range<Int>, of position: Int, _ blocks: ShardBlocks) -> ArraySlice<UInt8> {
+        var bytes: [UInt8] = []
+        for row in rows(covering: range, in: position) {
+            guard let block = blocks[position][row] else { preconditionFailure("an unread row") }
+            let skipped = max(0, range.lowerBound - offset(of: row, in: position))
+            let part = block.payload.dropFirst(skipped).prefix(range.count - bytes.count)
+            if part.count == range.count { return part }
+            bytes.reserveCapacity(range.count)
+            bytes += part
+        }
+        bytes += [UInt8](repeating: 0, count: range.count - bytes.count)
+        return bytes[...]
     }
 
     /// The rows of a shard that have a block.

@@ -56,7 +56,7 @@ package final class StripeReader: Sendable {
             guard BootClock.now() - state.since < Self.patience else {
                 return completion(.success([]))
             }
-            return run(recovery(target, of: read.chunk, stripe), stripe, session) { step in
+            return run(recovery(target, of: read.chunk, stripe), stripe, session) { step, _ in
                 guard case .done(let extents) = step else { return completion(.success([])) }
                 completion(.success([Self.reply(extents, target, to: read)]))
             }
@@ -146,33 +146,33 @@ package final class StripeReader: Sendable {
         switch try recover(target, of: layer, in: session, deadline) {
         case nil: return session.isDead ? .fenced : .outdated
         case .failure(let fault): return fault == .unavailable ? .unavailable : .damaged
-        case .success(let (manifest, extents)):
+        case .success(let (manifest, extents, _)):
             var reply = Self.reply(extents, target, to: read)
             if read.count == 0 { (reply.status, reply.stored) = (.done, manifest.blockMap) }
             return (reply.status == .done ? decode(reply) : nil).map { .content($0) } ?? .damaged
         }
     }
 
-    package typealias Recovered = Result<(manifest: StripeManifest, blocks: [Extent]), ShardFault>
+    /// `sources` has the blocks that were read, which the recovery of another shard can use.
+    package typealias Rows = (manifest: StripeManifest, blocks: [Extent], sources: ShardBlocks)
+    package typealias Recovered = Result<Rows, ShardFault>
 
     /// Reads or decodes rows of any shard. With `isDirect`, only that shard is read. Returns nil if
     /// the layer has left the group, or if the session needs new permits.
     package func recover(
         _ target: ShardRead, of layer: ChunkLayer, isDirect: Bool = false,
-        in session: ClientSession, _ deadline: Deadline
+        known: ShardBlocks? = nil, in session: ClientSession, _ deadline: Deadline
     ) throws(FileError) -> Recovered? {
         guard let stripe = layer.stripe, !session.isDead,
             metadata.masters.cachedPermits(.read, on: layer.parts.map(\.chunk), session) != nil,
             try refresh(layer, stripe, deadline)
         else { return nil }
-        let result = Monitor<ShardRecovery.Step?>(nil)
-        let plan = recovery(target, of: layer.chunk, stripe, isDirect: isDirect)
-        let manifest = Monitor(plan.manifest)
-        run(
-            plan, stripe, session, learn: { found in manifest.withLock { $0 = found } },
-            completion: { step in result.update { $0 = step } })
-        switch (try result.wait(deadline) { $0 }, manifest.withLock { $0 }) {
-        case (.done(let extents), let manifest?): return .success((manifest, extents))
+        let result = Monitor<(ShardRecovery.Step, ShardRecovery)?>(nil)
+        let plan = recovery(target, of: layer.chunk, stripe, isDirect: isDirect, known: known)
+        run(plan, stripe, session) { step, last in result.update { $0 = (step, last) } }
+        let (step, last) = try result.wait(deadline) { $0 }
+        switch (step, last.manifest) {
+        case (.done(let extents), let manifest?): return .success((manifest, extents, last.blocks))
         case (.failed(let fault), _) where fault > .unavailable:
             return try isInUse(layer, deadline) ? .failure(fault) : nil
         default: return session.isDead ? nil : .failure(.unavailable)
@@ -266,7 +266,8 @@ package final class StripeReader: Sendable {
 
     /// Healthy disks come first. Among them, the shard itself precedes data and parity.
     private func recovery(
-        _ target: ShardRead, of layer: ChunkID, _ stripe: Stripe, isDirect: Bool = false
+        _ target: ShardRead, of layer: ChunkID, _ stripe: Stripe, isDirect: Bool = false,
+        known: ShardBlocks? = nil
     ) -> ShardRecovery {
         let others = isDirect ? [] : stripe.columns.indices.filter { $0 != target.position }
         let all = ([target.position] + others).map {
@@ -274,7 +275,8 @@ package final class StripeReader: Sendable {
         }
         return ShardRecovery(
             target, of: layer, stripe, manifest: state(of: stripe).manifest,
-            order: (all.filter(\.isHealthy) + all.filter { !$0.isHealthy }).map(\.position))
+            order: (all.filter(\.isHealthy) + all.filter { !$0.isHealthy }).map(\.position),
+            known: known)
     }
 
     private func request(_ read: ShardRead, _ stripe: Stripe, _ session: ClientSession)
@@ -295,11 +297,10 @@ package final class StripeReader: Sendable {
     /// Sends the reads of a recovery in rounds. The thread of a round's last reply continues.
     private func run(
         _ recovery: ShardRecovery, _ stripe: Stripe, _ session: ClientSession,
-        learn: @escaping @Sendable (StripeManifest) -> Void = { _ in },
-        completion: @escaping @Sendable (ShardRecovery.Step) -> Void
+        completion: @escaping @Sendable (ShardRecovery.Step, ShardRecovery) -> Void
     ) {
         let step = recovery.next()
-        guard case .read(let reads) = step else { return completion(step) }
+        guard case .read(let reads) = step else { return completion(step, recovery) }
         let round = Locked((recovery: recovery, open: reads.count))
         for read in reads {
             send(read, stripe, session) { [self] result in
@@ -315,9 +316,8 @@ package final class StripeReader: Sendable {
                 guard let finished else { return }
                 if recovery.manifest == nil, let manifest = finished.manifest {
                     update(stripe) { $0.manifest = manifest }
-                    learn(manifest)
                 }
-                run(finished, stripe, session, learn: learn, completion: completion)
+                run(finished, stripe, session, completion: completion)
             }
         }
     }
