@@ -8,8 +8,8 @@ private let python = sources + "/.build/s3-clients/bin/python"
 private let canRun = geteuid() == 0 && access(python, X_OK) == 0
 private let requirement: Comment = "needs root, and the S3 clients that tools/test installs"
 
-private func check(_ cases: String...) throws {
-    try Cell.with { cell in
+private func check(_ cases: String..., options: [String] = []) throws {
+    try Cell.with(options) { cell in
         let environment = ["MARTLET": Cell.program, "MARTLET_CELL": cell.path]
         let command = [python, "-B", sources + "/Tests/S3/check.py"] + cases
         print(try run(command, environment: environment, limit: 3_000).output, terminator: "")
@@ -22,6 +22,12 @@ private func check(_ cases: String...) throws {
 
     @Test("Bad requests and keys get the errors of S3, and leave no partial object")
     func refusals() throws { try check("bodies", "access", "refusals") }
+
+    @Test("Open files, downloads and uploads outlast an encoding", .enabled(if: Scenario.isFull))
+    func encodings() throws {
+        let name = "stripes.held_across_encoding"
+        try check(name, name + ":restart", name + ":kill", options: ["--disks", "2"])
+    }
 
     @Test("Stalled clients block nobody", .enabled(if: Scenario.isFull))
     func stalls() throws { try check("refusals.stalled_clients", "refusals.many_connections") }

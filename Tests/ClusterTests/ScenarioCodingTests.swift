@@ -256,6 +256,7 @@ private struct Applications {
             try cell.addFiles(0..<1, of: "4000001")
             try cell.martlet("volume", "set", "/v", "--media", "hdd")
             try cell.expect("m volume wait /v --deadline 20", 124, "too few disks have room")
+            #expect(try cell.martlet("volume", "list").output.contains("too few disks have room"))
             try cell.shell("m put want/0 /h; rm mnt/v/part*; m volume wait /v")
             try cell.shell("m chunkserver media chunkserver-{1,2,3}/1 hdd")
             try cell.shell("m chunkserver media chunkserver-{1,2,3}/3 ssd")
@@ -265,6 +266,11 @@ private struct Applications {
             }
             try cell.expectFiles()
             try cell.awaitHealth()
+            // `df` counts the medium, or all disks if the cell has none of that medium.
+            let ratio = "echo $(( ($(stat -fc %b mnt) + 9) / $(stat -fc %b mnt/h) ))"
+            try eventually("df counts three of nine disks") { try cell.shell(ratio) == "3\n" }
+            try cell.shell("m chunkserver media chunkserver-{1,2,3} ssd")
+            try eventually("df counts all disks") { try cell.shell(ratio) == "1\n" }
         }
     }
 

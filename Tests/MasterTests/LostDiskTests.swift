@@ -137,6 +137,23 @@ extension MasterGroup {
         #expect(group.alarms.isEmpty)
     }
 
+    @Test("A stray replica does not rejoin on the server of another member")
+    func strayBesideMember() throws {
+        let group = MasterGroup.withServers(3)
+        let set = try #require(group.map.first).id
+        var second = FakeServer(id: group.servers[0].id.disk(1))
+        second.sets[set] = group.servers[0].sets[set]
+        (second.machine, second.sets[set]!.disk) = ("host\(group.servers[0].id)", second.disk)
+        second.sets[set]?.isServing = false
+        group.servers[2].isUp = false
+        group.run(milliseconds: 6_000)
+        group.servers.append(second)
+        group.run(milliseconds: 6_000)
+        let after = try #require(group.map.first)
+        #expect(after.copies.contains { $0.disk == second.disk })
+        #expect(Set(after.configuration.members) == Set(group.servers[..<2].map(\.disk)))
+    }
+
     @Test("An old image of a disk is refused and said to be, by this leader and the next (S8)")
     func oldImage() throws {
         let group = MasterGroup.withServers(4, masters: 3)

@@ -28,7 +28,7 @@ def select(name):
 
 def main(names):
     root = Path(__file__).resolve().parents[2]
-    sys.path += [f"{root}/tools/bench", f"{root}/Tests/Programs"]
+    sys.path += [f"{root}/Tests/Programs", f"{root}/tools/bench"]
     from stage import Stage
 
     cases = [case for name in names for case in select(name)]

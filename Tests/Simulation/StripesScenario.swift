@@ -149,7 +149,8 @@ final class StripesScenario: CodedCell, Scenario, @unchecked Sendable {
         reached.insert("clone")
     }
 
-    /// The second disk is lost while the shards of the first are rebuilt.
+    /// The second disk is lost while the shards of the first are rebuilt. The first may return
+    /// with its shards, which then exist twice.
     private func loseDisks() {
         encodeAll()
         checkContent()
@@ -162,12 +163,22 @@ final class StripesScenario: CodedCell, Scenario, @unchecked Sendable {
                 == true
         }
         waitRandomly(upTo: 500)
-        let host = { [self] (node: SimNode) in (node.place - masters) / shape.perHost }
-        if shape.code.parity > 1, let second = all.first(where: { host($0) != host(first) }) {
-            destroy(second)
+        destroy(oneOf: all, besides: first)
+        if random.chance(1, of: 3) {
+            first.isDestroyed = false
+            world.start(first)
+            reached.insert("returned")
         }
         withChaos(FaultKind.usual.filter { $0 != .rot }) {}
         checkContent()
+    }
+
+    /// Destroys a disk of another host, if the code survives the loss of both.
+    private func destroy(oneOf nodes: [SimNode], besides first: SimNode) {
+        func host(_ node: SimNode) -> Int { (node.place - masters) / shape.perHost }
+        guard shape.code.parity > 1, let second = nodes.first(where: { host($0) != host(first) })
+        else { return }
+        destroy(second)
     }
 
     /// A read waits for absent disks, and fails once they are given up.
@@ -335,12 +346,17 @@ final class StripesScenario: CodedCell, Scenario, @unchecked Sendable {
         }
     }
 
+    /// Another column may be lost while one moves.
     private func drain() {
         encodeAll()
         guard let node = holders(of: files[0]).first, case .server(let id) = node.peer else {
             return
         }
         operate(.drain(id, isDraining: true))
+        if random.chance(1, of: 2) {
+            waitRandomly(upTo: 500)
+            destroy(oneOf: holders(of: files[0]), besides: node)
+        }
         withChaos(FaultKind.usual.filter { $0 != .rot }) {}
         checkContent()
         let disk = disk(of: node)

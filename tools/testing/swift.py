@@ -38,6 +38,7 @@ CLUSTER_TESTS_READ = (
 ALSO_READ = {
     "StyleTests": EVERYTHING,
     "ClusterTests.CapacityTests": ("Tests/Programs/counters.c",),
+    "ClusterTests.S3Tests": ("Tests/Programs/mounts.py",),
     "ClusterTests.TutorialTests": ("docs/TUTORIAL.md",),
 }
 
