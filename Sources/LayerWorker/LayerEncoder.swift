@@ -66,10 +66,9 @@ struct LayerEncoder: Sendable {
         var writer = ShardWriter(target, confirming: target, metadata, data)
         while case let wanted = encoder.wantedBlocks, !wanted.isEmpty {
             let stored = wanted.filter { source.visibleBytes(of: $0) > 0 && map.stored[$0] > 0 }
-            guard let extents = try data.layers.extents(stored, of: source, deadline) else {
+            guard let found = try data.layers.extents(stored, of: source, deadline) else {
                 return .outdated
             }
-            let found = Dictionary(uniqueKeysWithValues: zip(stored, extents))
             guard let shards = try? encoder.add(wanted.map { found[$0] }) else {
                 clientLog.error("computed wrong parity; check the memory of this host")
                 throw .io

@@ -1,6 +1,7 @@
 // Scenario "stripes": the stories of a coded volume. `CodedCell` has the checks.
 
 import Base
+import Blocks
 import ChunkServer
 import Client
 import ClientAdmin
@@ -413,6 +414,7 @@ final class StripesScenario: CodedCell, Scenario, @unchecked Sendable {
 
     /// Neither a new code nor its removal changes a snapshot.
     private func changeCode() {
+        if random.chance(1, of: 2) { storeBeyondEnd() }
         encodeAll()
         if random.chance(1, of: 2) { perform(admin) { [self] _ in try takeSnapshot() } }
         setCode(ErasureCode(data: 2, parity: shape.code == ErasureCode("2+2") ? 3 : 2))
@@ -422,6 +424,25 @@ final class StripesScenario: CodedCell, Scenario, @unchecked Sendable {
         checkContent()
         checkStripes()
         setCode(nil)
+    }
+
+    /// The only bytes of a file's last block lie beyond its size.
+    private func storeBeyondEnd() {
+        perform(admin) { [self] program in
+            guard let file = files[1] else { return }
+            let (block, layers) = (file.content.count / Limits.block + 1, program.files.data.layers)
+            try program.resize(file.inode, to: block * Limits.block + 100)
+            resizeModel(1, to: block * Limits.block + 100)
+            var probe = CompressionProbe()
+            let deadline = Deadline(.seconds(30), nil)
+            let top = try layers.chain(of: file.inode, index: 0, deadline).layers[0]
+            var extent = Layers.extent([1], block: UInt16(block), for: top.chunk, probe: &probe)
+            extent.start = 200
+            let number = try layers.fill(
+                [extent], into: top, needsChunk: true,
+                session: program.files.masters.session(deadline), deadline)
+            if number != nil { reached.insert("beyond-end") }
+        }
     }
 
     /// Without room for shards, no replica is deleted. The encoding starts when there is room.

@@ -279,7 +279,7 @@ private func expectNoFailure(
             ],
             rare: [
                 "clone", "during-encoding", "checked-after-deletion", "guest", "lost-replicas",
-                "lost-shards", "vanished", "returned",
+                "lost-shards", "vanished", "returned", "beyond-end",
             ])
     }
 

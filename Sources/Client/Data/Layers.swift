@@ -185,29 +185,32 @@ package final class Layers: Sendable {
     }
 
     /// Reads blocks that a layer has, each as one verified extent with its writer's checksums. A
-    /// block that is given up is returned as lost. Errors: io (a block is damaged).
+    /// block that is given up is returned as lost. One whose bytes all lie beyond the layer's length
+    /// is omitted. Errors: io (a block is damaged).
     package func extents(_ blocks: [Int], of layer: ChunkLayer, _ deadline: Deadline)
-        throws(FileError) -> [Extent]?
+        throws(FileError) -> [Int: Extent]?
     {
         let reads = blocks.map { BlockRead(layer, block: UInt16($0), count: 1) }
+        var lacksBlock = false
         let found = try requests.read(reads, deadline) { _, replies -> [Extent]? in
-            let pieces = layer.clip(replies.flatMap(\.pieces))
+            let stored = replies.flatMap(\.pieces)
+            let pieces = layer.clip(stored)
+            if stored.isEmpty { lacksBlock = true }
             guard let only = pieces.first else { return [] }
             if pieces.count == 1, only.visible == only.extent.length {
                 return BlockCodec.isIntact(only.extent) ? [only.extent] : nil
             }
             return try? [BlockFold.fold(pieces.map { ($0.extent, Int($0.visible)) })]
         }
-        guard let found else { return nil }
-        var extents: [Extent] = []
+        guard let found, !lacksBlock else { return nil }
+        var extents: [Int: Extent] = [:]
         for (block, result) in zip(blocks, found) {
-            if let result {
-                extents += result
-            } else {
-                extents.append(try loss(of: UInt16(block), in: layer, deadline))
-            }
+            extents[block] =
+                if let result { result.first } else {
+                    try loss(of: UInt16(block), in: layer, deadline)
+                }
         }
-        return extents.count == blocks.count ? extents : nil
+        return extents
     }
 
     /// The extent that stands for a damaged block. Errors: io (no operator has given it up).
