@@ -73,6 +73,36 @@ extension Controller {
         }
     }
 
+    @Test("A claim gets its code and media", .enabled(if: Scenario.isChosen("coded-claim")))
+    func codedClaim() throws {
+        try Cell.with { cell in
+            try cell.installDriver()
+            let controller = Controller(try cell.driverAccess("controller"))
+            controller.start()
+            defer { controller.stop() }
+            let parameters = ["code": "2+1", "coldAfter": "10s", "coldMedia": "hdd"]
+            for (cause, remedy) in [
+                ("needs 3 hdd disks", "m chunkserver media chunkserver-{1,2,3} hdd"),
+                ("needs the cell's key", "m volume create /first --code 2+1 --yes"),
+            ] {
+                let error = #expect(throws: (any Error).self) {
+                    try controller.provision("a", bytes: 4 << 20, parameters)
+                }
+                #expect(error.map { "\($0)" }?.contains(cause) == true)
+                try cell.shell(remedy)
+            }
+            try controller.provision("a", bytes: 4 << 20, parameters)
+            try cell.shell("head -c 2M /dev/urandom | tee file > mnt/k8s/volumes/a/data/file")
+            try eventually("the file is coded", limit: 120) {
+                try cell.martlet("volume", "list").output.contains(/on hdd after 10\D+2.0 MiB/)
+            }
+            try controller.provision("copy", bytes: 4 << 20, from: .volume(id("a")))
+            try controller.deleteVolume(id("a"))
+            try expectNothingLeft(cell, but: ["copy"])
+            try cell.shell("m cat /k8s/volumes/copy/data/file | cmp - file")
+        }
+    }
+
     private func list(_ cell: Cell, _ folder: String) throws -> [String] {
         try cell.martlet("ls", "/k8s/\(folder)").output.split(separator: "\n").map(String.init)
     }

@@ -17,7 +17,8 @@ ROLLING_RELEASES = ("057c5a5", "a1e4cb6", "717aa68")
 SLOW_SCENARIOS = {
     *("many-power-cuts", "corrupt-two-logs", "clock-skew", "shifted-cell", "cut-off-writer"),
     *("grow-and-shrink", "broken-links", "avoid-slow-disk", "old-hosts"),
-    *("coded-load", "coded-full-cell", "coded-recovery", "coded-accidents", "media"),
+    *("coded-load", "coded-full-cell", "coded-recovery", "coded-accidents", "coded-claim"),
+    "media",
 }
 # The model checker's largest scopes belong to the stage long.
 LARGE_SCOPES = {

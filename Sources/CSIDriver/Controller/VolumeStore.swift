@@ -150,7 +150,8 @@ struct VolumeStore {
         guard old != options else { return }
         guard let report else { throw MartletError.olderMasters }
         let goal = Redundancy(stored: try service.status(of: id)?.goal ?? status.goal)
-        _ = try report.check(options, replacing: old, in: outer, goal: goal)
+        try report.check(options, replacing: old, in: outer, goal: goal)?
+            .check(key: service.fileSystem.ownKey)
         try service.perform(.setStorage(id, options), status.path.name)
     }
 

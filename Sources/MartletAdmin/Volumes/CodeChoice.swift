@@ -1,7 +1,7 @@
 // What a code survives in a cell.
 
 package import Base
-import MartletKit
+package import MartletKit
 import Wire
 
 package struct CodeChoice {
@@ -34,6 +34,14 @@ package struct CodeChoice {
                             + widest.map(\.description).joined(separator: ", ")))
         }
         self.most = most
+    }
+
+    package func check(key: ClientKey?) throws(MartletError) {
+        guard isFirst, key != nil else { return }
+        throw MartletError(
+            .denied,
+            "the first code of a cell needs the cell's key: with that key, run martlet volume set "
+                + "--code \(code) on any volume")
     }
 
     private var lostHosts: Int { code.parity / most }

@@ -105,9 +105,7 @@ struct VolumeOptions: ParsableArguments {
                 applied(to: old), replacing: old, in: outer?.volume.id ?? .none, goal: replicas,
                 isNewGoal: goal != nil && replicas.members != Int(volume?.goal ?? 0))
         else { return }
-        guard !choice.isFirst || service.fileSystem.ownKey == nil else {
-            throw MartletError(.denied, "the first code of a cell needs the cell's key")
-        }
+        try choice.check(key: service.fileSystem.ownKey)
         let weakness = choice.warning(against: replicas)
         let upgrade = "after its first code, the cell refuses older releases of Martlet for good"
         guard isConfirmed || weakness == nil && !choice.isFirst else {
