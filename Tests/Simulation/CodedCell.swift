@@ -158,9 +158,8 @@ class CodedCell: StoryScenario, @unchecked Sendable {
     }
 
     func takeSnapshot() throws {
-        let number = metadata?.applied.rawValue ?? 0
-        try submit(
-            .snapshot(volume, name: "s\(number)", .manual, identity: admin.random.next() | 1))
+        let identity = admin.random.next() | 1
+        try submit(.snapshot(volume, name: "s\(identity)", .manual, identity: identity))
         guard case .snapshots(let all) = try admin.files.ask(.snapshots(volume)),
             let id = all.last?.id
         else { throw FileError.io }
