@@ -353,18 +353,33 @@ final class StripesScenario: CodedCell, Scenario, @unchecked Sendable {
         guard let node = holders(of: files[0]).first, case .server(let id) = node.peer else {
             return
         }
+        let (disk, variant) = (disk(of: node), random.below(3))
         operate(.drain(id, isDraining: true))
-        if random.chance(1, of: 2) {
+        if variant == 0 {
+            expectNoMissingShard()
+        } else if variant == 1 {
             waitRandomly(upTo: 500)
             destroy(oneOf: holders(of: files[0]), besides: node)
         }
         withChaos(FaultKind.usual.filter { $0 != .rot }) {}
         checkContent()
-        let disk = disk(of: node)
         world.expect("rest", within: .seconds(120)) {
             (metadata?.cluster.setIDs(on: disk) ?? []).map { "set \($0) is on the drained disk" }
         }
         destroy(node)
+    }
+
+    /// A column changes its epoch twice while it moves, and no report may take that for a loss.
+    private func expectNoMissingShard() {
+        perform(admin) { [self] program in
+            for _ in 0..<200 {
+                guard case .storage(let facts) = try program.files.admin.query(.storage) else {
+                    throw FileError.io
+                }
+                expect(facts.degradedCount == 0, "stripe", "\(facts.degraded)")
+                program.pause(20_000)
+            }
+        }
     }
 
     /// Descriptors from before the freeze seek, and write after the removal of the volume (E3, V5).

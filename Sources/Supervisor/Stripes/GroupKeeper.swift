@@ -149,7 +149,7 @@ package struct GroupKeeper: Sendable {
             fault.crowded = spread(state, cluster, &context)
         }
         let isInOrder =
-            missing == 0 && fault.lacksShardsSince == nil && group.takesStripes && bad.isEmpty
+            state.isServing && fault.lacksShardsSince == nil && group.takesStripes && bad.isEmpty
             && fault.crowded == nil && !isObsolete
         record(isInOrder ? nil : fault, of: group.key)
     }

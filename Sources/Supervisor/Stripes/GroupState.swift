@@ -12,6 +12,8 @@ struct GroupState {
         let disk: DiskID
         /// It serves, is undamaged, and has no accepted loss.
         var isServing = false
+        /// It serves, or is changing its epoch on a running disk, which still returns shards (E7).
+        var isReadable = false
         /// It reports fewer chunks than it must have shards.
         var lacksShards = false
         /// No waiting will bring it back.
@@ -37,7 +39,7 @@ struct GroupState {
     var disks: [DiskID] { columns.map(\.disk) }
     var isServing: Bool { columns.allSatisfy(\.isServing) }
     var spare: Int { columns.count(where: isSound) - group.code.data }
-    func isSound(_ column: Column) -> Bool { column.isServing && !(isShort && column.lacksShards) }
+    func isSound(_ column: Column) -> Bool { column.isReadable && !(isShort && column.lacksShards) }
     /// The stored bytes of the largest column.
     var stored: UInt64 { columns.map(\.stored).max() ?? 0 }
 
@@ -70,7 +72,11 @@ extension GroupState.Column {
         let shards = context.metadata.tree.stripes.groups(listing: set).reduce(0) {
             $0 + $1.stripes
         }
-        lacksShards = isServing && chunks < shards
+        let isChanging = context.now - (idleSince ?? context.now) < Limits.leaseWait * 2
+        isReadable =
+            isServing
+            || isChanging && !isBroken && !state.isFrozen && state.condition.isUp && report != nil
+        lacksShards = isReadable && chunks < shards
     }
 }
 
