@@ -6,7 +6,7 @@ package import Base
 package enum JobTarget {
     /// An open group, for a layer of this length.
     case groups(GroupClass, length: UInt32)
-    /// Sets on another medium than the data's present one.
+    /// Sets for data that leaves a stripe or another medium.
     case sets(SetClass)
 }
 
@@ -187,8 +187,10 @@ package struct ChainInspector {
         guard !work.jobs.isEmpty else { return isTopMisplaced ? work : nil }
         work.sets = sources.map(\.set)
         if let top { work.sets.append(top.set) }
-        if work.isMoving, wanted.medium != nil, chain.count < Limits.flattenedDepth,
-            work.sets.contains(where: { setClass($0).medium != wanted.medium })
+        let changesMedium =
+            wanted.medium != nil && work.sets.contains { setClass($0).medium != wanted.medium }
+        if work.isMoving, chain.count < Limits.flattenedDepth,
+            changesMedium || chain.last?.stripeKey != nil
         {
             work.target = .sets(wanted)
         }

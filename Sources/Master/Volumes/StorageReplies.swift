@@ -32,7 +32,7 @@ struct StorageReplies {
                     volume: volume.id, options: volume.storage,
                     effective: tree.volumes.storage(of: volume.id),
                     codedBytes: tree.codedBytes(in: volume.id),
-                    obstacle: codingObstacle(in: volume.id) ?? mediumObstacle(in: volume.id))
+                    obstacle: codingObstacle(in: volume.id) ?? replicaObstacle(in: volume.id))
             })
     }
 
@@ -54,9 +54,10 @@ struct StorageReplies {
         return facts
     }
 
-    private func mediumObstacle(in volume: VolumeID) -> StorageObstacle? {
+    private func replicaObstacle(in volume: VolumeID) -> StorageObstacle? {
         let (kind, cluster) = (tree.volumes.setClass(of: volume), supervisor.cluster)
-        guard kind.medium != nil else { return nil }
+        let leavesStripes = tree.volumes.code(of: volume) == nil && tree.codedBytes(in: volume) > 0
+        guard kind.medium != nil || leavesStripes else { return nil }
         return cluster.isFull(kind) || jobs.isMoving(volume) && cluster.isCrowded(kind)
             ? .full : nil
     }

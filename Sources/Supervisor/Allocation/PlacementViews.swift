@@ -23,12 +23,10 @@ struct PlacementViews: Sendable {
 
     subscript(setClass: SetClass) -> ClusterView? { setClass == .cell ? cell : volumes[setClass] }
 
-    /// Whether each open set of a volume's class has a nearly full disk. No data then moves to its
-    /// medium, so that the writers there keep the rest.
+    /// Whether each open set of the class has a nearly full disk. No data then moves there from a
+    /// stripe or another medium, so that the writers keep the rest.
     func isCrowded(_ setClass: SetClass) -> Bool {
-        guard let view = volumes[setClass], !view.sets.isEmpty else {
-            return full.contains(setClass)
-        }
+        guard let view = self[setClass], !view.sets.isEmpty else { return full.contains(setClass) }
         return view.sets.allSatisfy { set in
             set.members.contains { view.disk($0)?.usedPercent ?? 0 >= Limits.nearlyFullPercent }
         }

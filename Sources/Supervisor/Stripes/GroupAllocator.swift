@@ -154,9 +154,10 @@ struct GroupAllocator: Sendable {
             created += 1
         }
         (open[kind], context.random) = (kept.sorted(), random)
-        guard created == 0,
-            choose(kind, length: UInt32(Limits.replicatedChunk), random: &random, cluster, context)
-                == nil
+        // While nothing is encoded, the waiting layers may all be whole chunks.
+        let isEncoding = !context.metadata.tree.stripes.encodings.isEmpty
+        let length = UInt32(isEncoding ? Limits.replicatedChunk : Limits.chunk)
+        guard created == 0, choose(kind, length: length, random: &random, cluster, context) == nil
         else { return }
         obstacles[kind] = Self.wouldFit(kind, cluster) ? .full : .tooFewDisks
     }
