@@ -18,6 +18,23 @@ import Wire
         #expect(status?.goal == 3 && status?.sets.underReplicated == 0)
     }
 
+    @Test("New files avoid the sets that an outage has left with two replicas on one server")
+    func afterOutage() throws {
+        let cell = try VolumeGroup(goal: 3)
+        let (group, others) = (cell.group, cell.group.servers.indices.dropFirst())
+        for index in others { group.servers[index].isUp = false }
+        group.run(milliseconds: 3_000)
+        group.servers.append(FakeServer(id: group.servers[0].id.disk(1)))
+        let twins = Set([group.servers[0].disk, group.servers[others.endIndex].disk])
+        func sharing() -> [SetConfiguration] { cell.sets.filter { twins.isSubset(of: $0.members) } }
+        try #require(group.run { _ in sharing().contains { $0.goal == 3 } })
+        for index in others { group.servers[index].isUp = true }
+        try #require(group.run { _ in cell.sets.allSatisfy { $0.members.count == 3 } })
+        group.run(milliseconds: 1_000)
+        let used = try (0..<40).map { try #require(cell.create("\($0)", in: cell.directory).set) }
+        #expect(!sharing().isEmpty && !sharing().contains { used.contains($0.set) })
+    }
+
     @Test("A set is repaired to its own goal, and ignores a change of the cell's")
     func repair() throws {
         let cell = try VolumeGroup(goal: 4)

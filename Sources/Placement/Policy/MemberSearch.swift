@@ -147,6 +147,13 @@ extension ClusterView {
             && servers.contains { !units.contains($0.id.unit) }
     }
 
+    /// The number of server processes that have one of these disks.
+    package func serverCount(of members: [DiskID]) -> Int {
+        let own = positions(of: members)
+        return own.count { last in !own.contains { $0 < last && sites[$0].unit == sites[last].unit }
+        }
+    }
+
     /// How far the disk at `position` is from the nearest of `others`.
     func separation(of position: Int, from others: [Int]) -> Separation {
         let site = sites[position]

@@ -115,15 +115,17 @@ extension ClusterView {
     }
 
     /// Adds the open sets with the most members. Among those, it prefers sets that already serve,
-    /// and then those with the fewest members on another medium.
+    /// then those on the most servers, and then those with the fewest members on another medium.
     fileprivate func adding(_ sets: SetTable, of setClass: SetClass, _ context: MasterContext)
         -> ClusterView
     {
-        var (best, highest): ([OpenSet], Int) = ([], 0)
+        var (best, highest): ([OpenSet], (Int, Int, Int, Int)) = ([], (0, 0, 0, 0))
         forEachOpenSet(in: sets, of: setClass) { state in
             let set = state.configuration
             let foreign = state.foreignMembers(context).count
-            let rank = (set.members.count * 2 + (state.isServing ? 1 : 0)) * 16 - foreign
+            let rank = (
+                set.members.count, state.isServing ? 1 : 0, serverCount(of: set.members), -foreign
+            )
             if rank > highest { (best, highest) = ([], rank) }
             guard rank == highest else { return }
             best.append(
