@@ -41,7 +41,10 @@ extension Cell {
             #expect(info.contains("can lose 2 more shards"))
             #expect(info.contains("chunkserver-1/2") && !info.contains("chunkserver-1/1"))
             try cell.martlet("verify", "/v")
-            try cell.martlet("chunkserver", "can-stop", "chunkserver-1")
+            try cell.shell("m maintenance start chunkserver-2/1 --for 5m")
+            let answer = try cell.martlet("chunkserver", "can-stop", "chunkserver-1")
+            #expect(answer.errors.contains("in maintenance run: chunkserver-2/1"))
+            try cell.shell("m maintenance end chunkserver-2/1")
             let both = try cell.attempt([
                 "chunkserver", "can-stop", "chunkserver-1", "chunkserver-2",
             ])

@@ -75,7 +75,7 @@ def held_across_encoding(stage, event=None):
             if event:
                 getattr(mount, event)()
         for name in "large", "cached", *files.open:
-            assert "chunks are coded" in martlet("info", f"{volume}/{name}"), name
+            assert "coded: " in martlet("info", f"{volume}/{name}"), name
         files.check(bucket.folder)
         equal(download.reader.read(len(large)), large)
     tags[2] = s3.upload_part(bucket / "parts", upload, 2, b"end")

@@ -43,13 +43,12 @@ struct GroupDescription {
     }
 
     var text: String {
-        let rows = group.columns.enumerated().map { position, column in
-            [
-                position < group.code.data ? "data" : "parity", "\(column.set)",
-                overview.name(of: column.disk), "\(column.disk)",
-                overview.server(of: column.disk)?.address.network ?? "-",
-                column.isSound ? "intact" : column.isGivenUp ? "given up" : "missing or damaged",
-            ]
+        let rows = group.columns.enumerated().map { position, column -> [String] in
+            let shard = [position < group.code.data ? "data" : "parity", "\(column.set)"]
+            guard !column.isGivenUp else { return shard + ["-", "-", "-", "given up"] }
+            let address = overview.server(of: column.disk)?.address.network ?? "-"
+            let state = column.isSound ? "intact" : "missing or damaged"
+            return shard + [overview.name(of: column.disk), "\(column.disk)", address, state]
         }
         return
             "group \(group.id), code \(group.code), \(counted(group.stripes, "stripe")): "

@@ -154,8 +154,8 @@ package struct LossPlan {
             disks.map { overview.name(of: $0) }.joined(separator: ", ")
         }
         if isTotal, !set.groups.isEmpty {
-            return "lost: all \(set.chunks) shards, even if \(names(absent)) returns; martlet fsck "
-                + "lists the files that cannot be decoded without them"
+            return "lost: \(counted(set.chunks, "shard")), even if \(names(absent)) returns; "
+                + "martlet fsck lists the files that cannot be decoded without them"
         }
         guard !isTotal else {
             return "lost: all \(set.chunks) chunks, even if a member returns: \(names(absent))"

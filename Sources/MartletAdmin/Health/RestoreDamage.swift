@@ -94,7 +94,7 @@ extension RestoreLoss {
     var name: String { path.isEmpty ? "inode \(inode)" : path.name }
     var problem: String {
         isCertain
-            ? "data was deleted after the metadata dump, or was lost with its replicas"
+            ? "data was lost with its disks, or was deleted after a restored metadata dump"
             : "has holes that may have held data before a restore or an accepted loss"
     }
     /// Has the fields of `DamagedFile.json`.

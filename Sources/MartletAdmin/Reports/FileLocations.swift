@@ -98,7 +98,7 @@ package struct FileLocations {
         lines.append(copies)
         if let spare = groups.map({ $0.group.spare() }).min() {
             lines.append(
-                "  \(codedCount) chunks are coded, in \(groups.count) groups; "
+                "  coded: \(counted(codedCount, "chunk")) in \(counted(groups.count, "group")); "
                     + (spare < 0 ? "some cannot be decoded" : "each can lose \(spare) more shards"))
         }
         if let stored = storedEstimate {

@@ -62,6 +62,17 @@ package struct StopReport: JSONConvertible {
         }
     }
 
+    /// Names the servers on which the answer relies, although they may stop at any time.
+    package var caveat: String? {
+        let resting = overview.servers.filter { server in
+            server.isUp && overview.maintenanceLeft(of: server) != nil
+                && !servers.contains { $0.id == server.id }
+        }
+        return resting.isEmpty
+            ? nil
+            : "this answer holds only while these servers in maintenance run: \(resting.names)"
+    }
+
     package var json: JSON {
         let list = problems.map {
             JSON(["set": $0.set.rawValue, "left": $0.left, "needed": $0.needed])

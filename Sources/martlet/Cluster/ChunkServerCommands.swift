@@ -142,6 +142,7 @@ struct ChunkServerCanStop: ParsableCommand {
         }
         if json { print(report.json.encoded(indented: true)) }
         if let problem = report.problem { throw MartletError(.refusedAsUnsafe, "no: " + problem) }
+        if let caveat = report.caveat { Warnings.report(caveat) }
         if !json { print("yes: reads and writes continue without \(report.servers.names)") }
     }
 }
