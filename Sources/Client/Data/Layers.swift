@@ -185,8 +185,8 @@ package final class Layers: Sendable {
     }
 
     /// Reads blocks that a layer has, each as one verified extent with its writer's checksums. A
-    /// block that is given up is returned as lost. One whose bytes all lie beyond the layer's length
-    /// is omitted. Errors: io (a block is damaged).
+    /// block that is given up is returned as lost. One whose bytes all lie beyond the layer's
+    /// length is omitted. Errors: io (a block is damaged).
     package func extents(_ blocks: [Int], of layer: ChunkLayer, _ deadline: Deadline)
         throws(FileError) -> [Int: Extent]?
     {

@@ -103,9 +103,7 @@ struct HealthText {
             return overview.faults(finding.code).map(\.text).joined()
                 + "; files that cannot be read in full: "
                 + abridged(undecodable.paths.map(printable), to: 20)
-        case .copiesMisplaced:
-            return StorageHealth(overview).misplacements(of: finding.sets).map(\.cause).joined(
-                separator: "; ")
+        case .copiesMisplaced: return StorageHealth(overview).misplacement(of: finding.sets).cause
         case .copyingBlocked:
             let reason = first?.task?.waits.map(overview.text) ?? service(of: first?.id)
             return "\(who): waiting for \(reason)"
@@ -203,9 +201,7 @@ struct HealthText {
             return "add a chunk server, then run martlet rebalance plan"
         case .setUnderReplicated, .copyIncomplete, .copyingBlocked:
             return "martlet explain \(set)"
-        case .copiesMisplaced:
-            return StorageHealth(overview).misplacements(of: finding.sets).map(\.next).joined(
-                separator: "; ")
+        case .copiesMisplaced: return StorageHealth(overview).misplacement(of: finding.sets).next
         case .dataLost: return losses(byDamage: nextForLost, byRestore: restore.next)
         case .damagedRecords: return "martlet scrub status; if more damage appears, replace \(disk)"
         case .copiesDisputed: return "martlet scrub status, and martlet verify PATH"

@@ -22,7 +22,7 @@ struct StorageHealth {
     }
 
     /// The texts of COPIES_MISPLACED, for each of its causes that is present.
-    func misplacements(of sets: [SetID]) -> [(cause: String, next: String)] {
+    func misplacement(of sets: [SetID]) -> (cause: String, next: String) {
         func names(_ ids: [SetID]) -> String { abridged(ids.map { "set \($0)" }) }
         var found: [(cause: String, next: String)] = []
         let shared = sets.filter { !storage.crowded.contains($0) && !storage.foreign.contains($0) }
@@ -49,7 +49,9 @@ struct StorageHealth {
                 + "host: start or add such a disk, or correct the media (martlet chunkserver list)"
             found.append((cause, next))
         }
-        return found
+        return (
+            found.map(\.cause).joined(separator: "; "), found.map(\.next).joined(separator: "; ")
+        )
     }
 
     func faults(_ code: HealthFinding.Code) -> [HealthFault] {
