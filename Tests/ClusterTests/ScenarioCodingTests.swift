@@ -187,13 +187,12 @@ private struct Applications {
             let before = try disks().used
             try cell.convert(to: "4+2")
             try eventually("half of the space is free") { try disks().used < before * 0.55 }
-            // The way back would fill the cell again, so it pauses.
+            // The way back does not fit now, so it pauses and leaves room for writers.
+            try cell.shell("head -c 130M /dev/urandom | split -b 2M - mnt/part; m sync mnt")
             try cell.martlet("volume", "set", "/v", "--code", "none")
-            try eventually("the conversion pauses", limit: 120) {
-                try cell.martlet("volume", "list").output.contains("too few disks have room")
-            }
-            try cell.expect("m volume wait /v --deadline 15", 124, "MiB moved")
-            #expect(try disks().used < before * 0.95 && cell.figure("coded_bytes") > 0)
+            try cell.expect("m volume wait /v --deadline 50", 124, "too few disks have room")
+            try eventually("room is left") { try disks().used < before }
+            try cell.shell("rm mnt/part*")
             try cell.convert(to: "4+2")
             try cell.up(["--chunkservers", "4"])
             try cell.convert(to: "5+3")

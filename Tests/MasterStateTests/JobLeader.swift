@@ -37,11 +37,12 @@ struct JobLeader {
         return jobs.visits - before
     }
 
-    mutating func take(_ tree: FileTree) -> (jobs: [LayerJob], hasMore: Bool) {
+    mutating func take(_ tree: FileTree, hasRoom: Bool = true) -> (jobs: [LayerJob], hasMore: Bool)
+    {
         jobs.take(inspector(tree), now: now) { [unavailable] in
             !unavailable.contains($0)
         } hasRoom: { _ in
-            true
+            hasRoom
         }
     }
 

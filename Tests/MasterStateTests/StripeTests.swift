@@ -224,6 +224,18 @@ private struct CodedVolume {
         #expect(JobLeader.allJobs(in: coded.volume.tree) == [.encode(layer)])
     }
 
+    @Test("A stripe returns to replicas only while they have room")
+    func returnNeedsRoom() throws {
+        var (coded, leader) = (CodedVolume(), JobLeader())
+        let id = coded.volume.id
+        _ = try coded.encode()
+        #expect(coded.change(.setStorage(id, StorageOptions())) == .done)
+        let tree = coded.volume.tree
+        leader.settle(tree)
+        #expect(leader.take(tree, hasRoom: false).jobs.isEmpty)
+        #expect(leader.drain(tree, after: .seconds(2)) == [.flatten(coded.file, index: 0)])
+    }
+
     @Test("An encoding that has failed is offered again within seconds")
     func failedEncoding() {
         var (coded, leader) = (CodedVolume(), JobLeader())

@@ -208,6 +208,8 @@ package struct LayerJobs: Sendable {
                 // A repeated job may fail slowly again, so it counts as a whole chunk.
                 bytes += entry.wasOffered ? Limits.chunk : Int(work.length)
                 (entry.wasOffered, entry.due) = (true, now + Self.jobTime)
+                // The room of a target is known only for now, so few bytes may rely on it.
+                if work.target != nil, bytes > Limits.replicatedChunk { bytes = Self.batch.bytes }
             } else {
                 entry.postpone(now: now)
             }
