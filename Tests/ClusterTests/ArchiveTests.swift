@@ -8,8 +8,10 @@ extension Cell {
     func metric(_ name: String) throws -> Int? {
         let text = try run(["curl", "-s", "http://\(address(of: try leader()) ?? "")/metrics"])
             .output
-        return text.split(separator: "\n").first { $0.hasPrefix("martlet_\(name) ") }?
-            .split(separator: " ").last.flatMap { Int($0) }
+        let line = text.split(separator: "\n").first { $0.hasPrefix("martlet_\(name) ") }
+        return try line?.split(separator: " ").last.map { value in
+            try #require(Int(value), "\(name) is \(value), and no whole number")
+        }
     }
 
     func awaitArchive() throws {

@@ -267,6 +267,7 @@ package struct CellReport {
                 Measure(.mediumUsed, capacity - free, label),
             ]
         }
+        let archive = ArchiveStatus(metadata, at: context.logTime)
         all += states.map { Measure(.sets, $0.1, MeasureLabel("state", $0.0)) }
         all += [
             Measure(.files, counts.files), Measure(.directories, counts.directories),
@@ -276,7 +277,7 @@ package struct CellReport {
             Measure(.codedBytes, metadata.tree.stripes.bytes),
             Measure(.rebuildBytes, leader.supervisor.groups.missingBytes),
             Measure(.drops, UInt64(metadata.tree.chunks.pendingCounts.drops)),
-            Measure(.archiveLag, UInt64(ArchiveStatus(metadata, at: context.logTime).lagSeconds)),
+            Measure(.archiveLag, UInt64(Interval.seconds(Int64(archive.lagSeconds)).nanoseconds)),
         ]
         all += local.clients.usage.measures
         guard scope == .all else { return all }
