@@ -15,6 +15,10 @@ extension Cell {
     }
 
     func awaitArchive() throws {
+        // The lag is also 0 before the start of the archive, which the first log mark follows.
+        try eventually("the archive has started", limit: 60) {
+            members.contains { access("\(path)/\($0)/witness", F_OK) == 0 }
+        }
         try eventually("the archive has every change", limit: 60) {
             try metric("archive_lag_seconds") == 0
         }

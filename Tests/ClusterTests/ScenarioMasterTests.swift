@@ -235,13 +235,22 @@ import Testing
                     latest[kind] = next
                 }
             }
+            func elect(_ master: String) throws {
+                guard try cell.leader() != master else { return }
+                try cell.martlet("master", "transfer", String(master.suffix(1)))
+            }
             let start = time(nil)
             for master in ["master-1", "master-2", "master-3"] {
                 let clock = "\(cell.path)/\(master)/wall-error"
-                try writeFile(clock, Array("3600".utf8))
-                if try cell.leader() != master {
-                    try cell.martlet("master", "transfer", String(master.suffix(1)))
+                // Clocks are reported every 5 s, and two wrong ones would be a majority (M23).
+                try elect(master)
+                try eventually("\(master) knows that the other clocks are right") {
+                    let health = try cell.attempt(["health"]).output
+                    return health.contains("redundancy") && !health.contains("CLOCK_SKEW")
                 }
+                try elect(master == "master-1" ? "master-2" : "master-1")
+                try writeFile(clock, Array("3600".utf8))
+                try elect(master)
                 for error in [3_600, -3_600] {
                     try writeFile(clock, Array("\(error)".utf8))
                     for number in 0..<20 {
