@@ -162,6 +162,22 @@ import Wire
         #expect(copy?.content(size: 1_000) == expected)
     }
 
+    @Test("A backup returns no truncated bytes before it learns that their cut is committed (C13)")
+    func confirmedCut() throws {
+        var cell = TestCell()
+        _ = cell.write(cell.primary, 1, [cell.extent(data)])
+        cell.run(.seconds(1))
+        let chunk = cell.extent(data).chunk
+        cell.cuts = [CutOrder(set: TestCell.set, chunk: chunk, truncation: 1, from: 400)]
+        for _ in 0..<2_000 where cell.confirmedCuts.isEmpty { cell.run(.milliseconds(1)) }
+        try #require(cell.confirmedCuts == cell.cuts)
+        let (backup, context) = ((cell.primary + 1) % 3, cell.context(truncation: 1))
+        let early = cell.read(backup, allowsBackup: true, context)
+        #expect(early?.status == .notPrimary)
+        let later = cell.read(backup, allowsBackup: true, context)
+        #expect(later?.pieces.map(\.visible) == [400])
+    }
+
     @Test("Ordered cuts and drops are carried out once and confirmed when they are committed")
     func orders() throws {
         var cell = TestCell()

@@ -105,7 +105,8 @@ private func expectNoFailure(
     @Test(
         "Seeds that found something once", .enabled(if: runsAll),
         arguments: [
-            ("network", 26), ("network", 48), ("masters", 583), ("masters", 2_004_545),
+            ("stripes", 1_764), ("network", 26), ("network", 48), ("masters", 583),
+            ("masters", 2_004_545),
             ("masters", 2_004_897),
             ("full", 600_139), ("accidents", 43), ("accidents", 65), ("accidents", 68),
             ("accidents", 703),

@@ -133,9 +133,9 @@ extension ChunkServerCore {
         guard mayServeReads(index, from: number) else {
             return refuse(asker, .notServing, index)
         }
-        // Only the primary can log a cut. One that is prepared here is not in what is committed.
-        let applied = store.appliedTruncation(request.chunk)
-        guard !context.cuts.contains(where: { $0.truncation > applied }) else {
+        // Only the primary can log a cut. One that is prepared here may be committed elsewhere. The
+        // masters then no longer list it, and their record number does not cover it (C13).
+        guard !lacksCut, seen == store.appliedTruncation(request.chunk) else {
             return refuse(asker, .notPrimary, index)
         }
         readDisk(
