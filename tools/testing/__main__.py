@@ -96,7 +96,11 @@ def prepare(script: str) -> bool:
 
 def environment() -> dict[str, str]:
     """The caller's MARTLET_CELL and similar variables must not reach a test."""
-    variables = {name: text for name, text in os.environ.items() if not name.startswith("MARTLET")}
+    variables = {
+        name: text
+        for name, text in os.environ.items()
+        if name == "MARTLET_FSX" or not name.startswith("MARTLET")
+    }
     return variables | {
         "MARTLET": str(ROOT / PROGRAMS / "martlet"),
         "MARTLET_PACKAGE": f"{BUILD}/package.json",
