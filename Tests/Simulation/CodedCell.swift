@@ -69,8 +69,7 @@ class CodedCell: StoryScenario, @unchecked Sendable {
         start(admin) { [self] program in
             program.connect()
             guard let key else { return }
-            _ = try program.files.admin.operate(
-                .allow(ClientKey(id: key, name: "guest", squashesRoot: false)))
+            try program.allow(ClientKey(id: key, name: "guest", squashesRoot: false))
             reached.insert("guest")
         }
     }

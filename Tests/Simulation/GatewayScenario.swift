@@ -40,8 +40,7 @@ class GatewayScenario: StoryScenario, @unchecked Sendable {
                 .root, Program.name(0), kind: .directory, mode: 0o777, user: 7, group: 7, device: 0
             ).inode
             if let key {
-                _ = try program.files.admin.operate(
-                    .allow(ClientKey(id: key, name: "app", root: root)))
+                try program.allow(ClientKey(id: key, name: "app", root: root))
                 reached.insert("key")
             }
             guard isVolume else { return }

@@ -9,7 +9,6 @@
 
 import Base
 import Client
-import ClientAdmin
 import Consensus
 import Master
 import Node
@@ -97,7 +96,7 @@ final class NetworkScenario: StoryScenario, Scenario, @unchecked Sendable {
             home = try program.makeDirectory(0, in: .root)
             try program.files.syncAll()
             let key = ClientKey(id: Self.key, name: "home", root: home, squashesRoot: false)
-            expect(try program.files.admin.operate(.allow(key)) == nil, "start", "no key")
+            try program.allow(key)
         }
         perform(observer) { $0.connect() }
         for (index, program) in [writer, observer].enumerated() {

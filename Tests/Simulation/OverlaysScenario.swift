@@ -11,7 +11,6 @@
 
 import Base
 import Client
-import ClientAdmin
 import ClientData
 import ClientSessions
 import Wire
@@ -83,10 +82,7 @@ final class OverlaysScenario: StoryScenario, Scenario, @unchecked Sendable {
 
     private func createVolume() throws {
         writer.connect()
-        if let key {
-            let guest = ClientKey(id: key, name: "guest", squashesRoot: false)
-            _ = try writer.files.admin.operate(.allow(guest))
-        }
+        if let key { try writer.allow(ClientKey(id: key, name: "guest", squashesRoot: false)) }
         root = try writer.makeDirectory(0, in: .root)
         try submit(.create(root))
         while case .volumes(let all, _, _, _) = try writer.files.ask(.volumes(after: .none)),

@@ -2,6 +2,7 @@
 
 import Base
 import Client
+import ClientAdmin
 import ClientSessions
 import Platform
 
@@ -40,6 +41,13 @@ class SimProgram: @unchecked Sendable {
     func connect() {
         while true {
             do throws(ClientError) { return try files.connect() } catch { pause(20_000) }
+        }
+    }
+    /// The leader of a new cell refuses keys until all masters have reported their release.
+    func allow(_ key: ClientKey) throws {
+        while let refusal = try files.admin.operate(.allow(key)) {
+            guard refusal.cause == .olderMaster else { throw refusal }
+            pause(20_000)
         }
     }
     /// Up to twice as long.

@@ -102,7 +102,7 @@ final class TenantsScenario: StoryScenario, Scenario, @unchecked Sendable {
         guard hasKeys else { return }
         for (id, root) in [(Self.troubledKey, top.root), (Self.healthyKey, home.volume.root)] {
             let key = ClientKey(id: id, name: "tenant-\(id)", root: root, squashesRoot: false)
-            _ = try admin.files.admin.operate(.allow(key))
+            try admin.allow(key)
         }
         reached.insert("keys")
     }

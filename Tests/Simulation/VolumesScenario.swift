@@ -59,8 +59,7 @@ final class VolumesScenario: StoryScenario, Scenario, @unchecked Sendable {
         start(admin) { [self] program in
             program.connect()
             guard let key else { return }
-            let guest = ClientKey(id: key, name: "guest", squashesRoot: false)
-            _ = try program.files.admin.operate(.allow(guest))
+            try program.allow(ClientKey(id: key, name: "guest", squashesRoot: false))
             reached.insert("guest")
         }
         begin(connectingAfter: .seconds(2))

@@ -11,7 +11,6 @@
 
 import Base
 import Client
-import ClientAdmin
 import ClientData
 import Wire
 
@@ -43,7 +42,7 @@ final class WalksScenario: StoryScenario, Scenario, @unchecked Sendable {
         start(writer) { [self] program in
             program.sleep(.seconds(2))
             program.connect()
-            if isGuest { _ = try program.files.admin.operate(.allow(ClientKey(id: 1, name: "g"))) }
+            if isGuest { try program.allow(ClientKey(id: 1, name: "g")) }
         }
         begin(connectingAfter: .seconds(3))
         kernel.mount()
