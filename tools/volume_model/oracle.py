@@ -16,12 +16,23 @@ VOLUMES = ("/a", "/a/in", "/b")
 TOPS = ("/a", "/b")
 
 
+@dataclass(frozen=True)
+class Snapshot:
+    tree: Tree
+    # The volume that contains each inode.
+    volumes: dict[int, str]
+
+    def disagrees_on_volumes(self, other: "Snapshot") -> bool:
+        """Whether an inode is on both sides of a nested volume's boundary."""
+        return any(other.volumes.get(inode, path) != path for inode, path in self.volumes.items())
+
+
 @dataclass
 class Volume:
     goal: int = 3
     quota: int | None = None
     # Oldest first.
-    snapshots: dict[str, Tree] = field(default_factory=dict)
+    snapshots: dict[str, Snapshot] = field(default_factory=dict)
 
 
 class Oracle:
@@ -44,6 +55,11 @@ class Oracle:
 
     def volume_of(self, path: str) -> str:
         return max((top for top in VOLUMES if is_within(path, top)), key=len)
+
+    def capture(self, top: str) -> Snapshot:
+        paths = [path for path in self.tree if is_within(path, top)]
+        volumes = {os.stat(self.cell.writer + path).st_ino: self.volume_of(path) for path in paths}
+        return Snapshot(subtree(self.tree, top), volumes)
 
     def fits(self, tree: Tree) -> bool:
         return all(
@@ -114,8 +130,8 @@ class Oracle:
 
     def check_snapshots(self) -> None:
         for path, volume in self.volumes.items():
-            for name, tree in volume.snapshots.items():
-                verify(f"{self.cell.reader}{path}/.snapshots/{name}", tree)
+            for name, snapshot in volume.snapshots.items():
+                verify(f"{self.cell.reader}{path}/.snapshots/{name}", snapshot.tree)
 
     def check_goals(self) -> None:
         def has_goal(path: str) -> bool:

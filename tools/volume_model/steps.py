@@ -8,7 +8,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from .cells import eventually, require
-from .oracle import VOLUMES, Oracle
+from .oracle import VOLUMES, Oracle, Snapshot
 from .trees import Node, Tree, grafted, scan, size, subtree
 
 # The numbers of the disks of each chunk server that have a medium.
@@ -26,7 +26,7 @@ def pick_entry(model: Oracle) -> str:
     return model.random.choice(paths)
 
 
-def pick_snapshot(model: Oracle) -> tuple[str, str, Tree]:
+def pick_snapshot(model: Oracle) -> tuple[str, str, Snapshot]:
     path = model.random.choice(VOLUMES)
     snapshots = model.volumes[path].snapshots
     name = model.random.choice(list(snapshots) or [take_snapshot(model, path)])
@@ -145,7 +145,7 @@ def set_storage(model: Oracle) -> None:
 def take_snapshot(model: Oracle, volume: str | None = None) -> str:
     path, name = volume or model.random.choice(VOLUMES), model.name("s")
     model.cell.run("snapshot", "create", path, name)
-    model.volumes[path].snapshots[name] = subtree(model.tree, path)
+    model.volumes[path].snapshots[name] = model.capture(path)
     return name
 
 
@@ -159,11 +159,16 @@ def remove_snapshot(model: Oracle) -> None:
 
 
 def restore_snapshot(model: Oracle) -> None:
-    path, name, tree = pick_snapshot(model)
-    before, known = subtree(model.tree, path), model.cell.snapshots(path)
-    if model.change(grafted(model.tree, path, tree), "snapshot", "restore", path, name):
+    path, name, snapshot = pick_snapshot(model)
+    before, known = model.capture(path), model.cell.snapshots(path)
+    words = ["snapshot", "restore", path, name]
+    if snapshot.disagrees_on_volumes(before):
+        # `deleted restore --to` has moved an inode into or out of the nested volume.
+        model.counts["crossed"] += 1
+        model.refuse(*words)
+    elif model.change(grafted(model.tree, path, snapshot.tree), *words):
         saved = [name for name in model.cell.snapshots(path) if name not in known]
-        require(saved or before == tree, "the restore did not save the present state")
+        require(saved or before.tree == snapshot.tree, "the restore did not save the present state")
         model.volumes[path].snapshots |= dict.fromkeys(saved[:1], before)
 
 
@@ -172,9 +177,9 @@ def clone(model: Oracle) -> None:
         source = pick_entry(model)
         tree = subtree(model.tree, source)
     else:
-        path, name, whole = pick_snapshot(model)
-        part = model.random.choice(sorted(whole))
-        source, tree = f"{path}/.snapshots/{name}{part}", subtree(whole, part)
+        path, name, snapshot = pick_snapshot(model)
+        part = model.random.choice(sorted(snapshot.tree))
+        source, tree = f"{path}/.snapshots/{name}{part}", subtree(snapshot.tree, part)
     target = f"{pick_directory(model)}/{model.name('c')}"
     if len(model.tree) + len(tree) < 80 and not target.startswith(source + "/"):
         model.change(grafted(model.tree, target, tree), "clone", source, target)
