@@ -450,11 +450,13 @@ final class StripesScenario: CodedCell, Scenario, @unchecked Sendable {
             resizeModel(1, to: block * Limits.block + 100)
             var probe = CompressionProbe()
             let deadline = Deadline(.seconds(30), nil)
-            let top = try layers.chain(of: file.inode, index: 0, deadline).layers[0]
+            let chain = try layers.chain(of: file.inode, index: 0, deadline)
+            let top = chain.layers[0]
             var extent = Layers.extent([1], block: UInt16(block), for: top.chunk, probe: &probe)
             extent.start = 200
+            // The cut of the resize must precede the block, or it would remove the block later.
             let number = try layers.fill(
-                [extent], into: top, needsChunk: true,
+                [extent], into: top, cuts: chain.layout.cuts, needsChunk: true,
                 session: program.files.masters.session(deadline), deadline)
             if number != nil { reached.insert("beyond-end") }
         }
