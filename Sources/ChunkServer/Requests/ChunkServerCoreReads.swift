@@ -133,8 +133,8 @@ extension ChunkServerCore {
         guard mayServeReads(index, from: number) else {
             return refuse(asker, .notServing, index)
         }
-        // Only the primary can log a cut. One that is prepared here may be committed elsewhere. The
-        // masters then no longer list it, and their record number does not cover it (C13).
+        // Only the primary logs cuts. A cut that this replica has only prepared may be committed.
+        // The masters then no longer list it, and their record number does not cover it (C13).
         guard !lacksCut, seen == store.appliedTruncation(request.chunk) else {
             return refuse(asker, .notPrimary, index)
         }

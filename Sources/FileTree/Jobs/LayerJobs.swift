@@ -208,12 +208,13 @@ package struct LayerJobs: Sendable {
                 // A repeated job may fail slowly again, so it counts as a whole chunk.
                 bytes += entry.wasOffered ? Limits.chunk : Int(work.length)
                 (entry.wasOffered, entry.due) = (true, now + Self.jobTime)
-                // The room of a target is known only for now, so few bytes may rely on it.
-                if work.target != nil, bytes > Limits.replicatedChunk { bytes = Self.batch.bytes }
+                backlog.insert(entry)
+                // `isReady` reserves no room at a target, so large jobs each need a new check.
+                if work.target != nil, bytes > Limits.replicatedChunk { break }
             } else {
                 entry.postpone(now: now)
+                backlog.insert(entry)
             }
-            backlog.insert(entry)
         }
         visits += share - budget
         return jobs

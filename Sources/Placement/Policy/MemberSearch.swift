@@ -149,9 +149,7 @@ extension ClusterView {
 
     /// The number of server processes that have one of these disks.
     package func serverCount(of members: [DiskID]) -> Int {
-        let own = positions(of: members)
-        return own.count { last in !own.contains { $0 < last && sites[$0].unit == sites[last].unit }
-        }
+        Set(positions(of: members).lazy.map { sites[$0].unit }).count
     }
 
     /// How far the disk at `position` is from the nearest of `others`.
