@@ -70,7 +70,7 @@ struct LoopMeter {
             Measure(.refused, transport.refusedHandshakes),
             Measure(.received, transport.received), Measure(.sent, transport.sent),
             Measure(.diskSyncs, syncs),
-            Measure(.busyTime, UInt64(Measure.threadBusyTime.nanoseconds)),
+            Measure(.busyTime, time: Measure.threadBusyTime),
         ]
         let times = zip(RequestNames.all, requests).compactMap { name, times in
             times.count == 0 ? nil : Measure(.requests, times, MeasureLabel("operation", name))

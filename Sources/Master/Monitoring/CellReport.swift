@@ -277,7 +277,7 @@ package struct CellReport {
             Measure(.codedBytes, metadata.tree.stripes.bytes),
             Measure(.rebuildBytes, leader.supervisor.groups.missingBytes),
             Measure(.drops, UInt64(metadata.tree.chunks.pendingCounts.drops)),
-            Measure(.archiveLag, UInt64(Interval.seconds(Int64(archive.lagSeconds)).nanoseconds)),
+            Measure(.archiveLag, time: .seconds(Int64(archive.lagSeconds))),
         ]
         all += local.clients.usage.measures
         guard scope == .all else { return all }

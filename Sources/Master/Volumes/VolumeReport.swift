@@ -255,7 +255,6 @@ struct VolumeReport {
     var measures: [Measure] {
         let tree = metadata.tree
         guard tree.hasVolumes else { return [] }
-        let second = UInt64(Interval.seconds(1).nanoseconds)
         let totals = [
             Measure(.historyRows, UInt64(tree.history.count)),
             Measure(.frozenChunks, UInt64(tree.layers.frozenCount)),
@@ -271,10 +270,15 @@ struct VolumeReport {
                     (.deletedBytes, status.deleted.bytes), (.snapshots, UInt64(status.snapshots)),
                     (.metadataBytes, status.metadata.total),
                     (.metadataLimit, status.metadata.limit ?? .max),
-                    (.mirrorAge, status.mirrorAgeSeconds.map { $0 * second } ?? .max),
-                    (.mirrorMaxAge, maxAge == 0 ? .max : UInt64(maxAge) * second),
                 ]
-                return values.filter { $0.1 != .max }.map { Measure($0.0, $0.1, label) }
+                var measures = values.filter { $0.1 != .max }.map { Measure($0.0, $0.1, label) }
+                if let age = status.mirrorAgeSeconds {
+                    measures.append(Measure(.mirrorAge, time: .seconds(Int64(age)), label))
+                }
+                if maxAge > 0 {
+                    measures.append(Measure(.mirrorMaxAge, time: .seconds(Int64(maxAge)), label))
+                }
+                return measures
             }
     }
 }

@@ -245,6 +245,9 @@ package struct Measure: Hashable, Listed {
     package init(_ name: MeasureName, _ value: UInt64, _ labels: MeasureLabel...) {
         self.init(name: name.rawValue, labels: labels, values: [value])
     }
+    package init(_ name: MeasureName, time: Interval, _ labels: MeasureLabel...) {
+        self.init(name: name.rawValue, labels: labels, values: [UInt64(clamping: time.nanoseconds)])
+    }
     /// The value of a label; empty: it has none.
     package func label(_ name: String) -> String { labels.first { $0.name == name }?.value ?? "" }
     package init(_ name: MeasureName, _ times: Distribution, _ labels: MeasureLabel...) {
