@@ -89,9 +89,19 @@ follow_build() { # follow_build LOG: says every 20 s how far a first build is, a
     done
 }
 
+# --version reads the commit from a file. HEAD can move while the sources stay the same.
+record_commit() { # record_commit NAME
+    local file=$root/.build/release/$1.commit commit
+    commit=$(git -C "$root" rev-parse --short HEAD 2>/dev/null) || return 0
+    [[ ! -w ${file%/*} ]] || grep -qsx "$commit" "$file" || echo "$commit" >"$file"
+}
+
 build_product() { # build_product NAME: release, if a source is newer than it
     local stamp=$root/.build/stamp-$1 log=$root/.build/log-$1
-    if [[ -x $root/.build/release/$1 ]] && ! is_stale "$stamp"; then return; fi
+    if [[ -x $root/.build/release/$1 ]] && ! is_stale "$stamp"; then
+        record_commit "$1"
+        return
+    fi
     check_swift
     install_packages "${BUILD_PACKAGES[@]}"
     check_fuse || :
@@ -107,7 +117,7 @@ build_product() { # build_product NAME: release, if a source is newer than it
         cat "$log" >&2
         fail "the build failed"
     fi
-    git -C "$root" rev-parse --short HEAD >"$root/.build/release/$1.commit" 2>/dev/null || :
+    record_commit "$1"
     mv "$stamp.new" "$stamp"
 }
 
