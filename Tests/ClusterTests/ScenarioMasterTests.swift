@@ -396,7 +396,7 @@ import Testing
     }
 }
 
-/// A file of a disk as docs/FORMATS.md has it.
+/// A file of a disk as FORMATS.md has it.
 private struct DiskContent {
     let path: String
     let bytes: [UInt8]

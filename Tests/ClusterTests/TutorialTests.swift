@@ -39,7 +39,7 @@ import Testing
 
     @Test(
         "Every command of an example prints what the page shows",
-        arguments: ["TUTORIAL", "FAILOVER"])
+        arguments: ["start/TUTORIAL", "operating/FAILOVER"])
     func commandsMatchPage(name: String) throws {
         let steps = try readSteps(name)
         try #require(steps.count > 20)

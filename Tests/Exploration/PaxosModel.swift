@@ -33,7 +33,7 @@ package struct PaxosScope: Sendable {
     package var reads = 0
     /// Processes that end and begin again.
     package var restarts = 1
-    /// Restarts of which the disk has lost what an entry says (docs/decisions/0015).
+    /// Restarts of which the disk has lost what an entry says (decision 0015).
     package var losses = 0
     /// Messages that arrive and may arrive again.
     package var duplicates = 0

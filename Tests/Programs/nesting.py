@@ -1,4 +1,4 @@
-"""Two cells in one tree, as docs/SIZING.md describes."""
+"""Two cells in one tree, as CELLS.md describes."""
 
 import os
 import subprocess

@@ -1,4 +1,4 @@
-// Scenario "promises": two real clients check the guarantees of docs/GUARANTEES.md. Each seed runs
+// Scenario "promises": two real clients check the guarantees of GUARANTEES.md. Each seed runs
 // one story with random timing. Only the story `faults` disturbs the servers, because the time
 // bounds assume a working cell.
 //

@@ -1,5 +1,5 @@
 // Masters whose disks lose what single entries say, and nothing else, while all are without power:
-// any number of them, each in a slot that another still has (docs/decisions/0015).
+// any number of them, each in a slot that another still has (decision 0015).
 //
 // Check:
 //  mending   each has its log whole again, and its vote, under the name that it had

@@ -1,4 +1,4 @@
-// The formats of the disk: a vector for each field (docs/FORMATS.md), and fuzz of every decoder.
+// The formats of the disk: a vector for each field (FORMATS.md), and fuzz of every decoder.
 
 import Base
 import Store

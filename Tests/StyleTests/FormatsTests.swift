@@ -1,12 +1,13 @@
-// docs/FORMATS.md against what the code says of its messages.
+// FORMATS.md against what the code says of its messages.
 
 import Base
 import Testing
 import Wire
 
-@Test("docs/FORMATS.md says of messages and parts what their lists of fields say")
+@Test("FORMATS.md says of messages and parts what their lists of fields say")
 func formatRows() throws {
-    let text = try #require(Repository.file("docs/FORMATS.md")).lines.joined(separator: "\n")
+    let text = try #require(Repository.file("docs/internals/FORMATS.md")).lines.joined(
+        separator: "\n")
     var waiting = [
         ServerReport.fields.shape, ServerOrders.fields.shape, CellStatus.fields.shape,
         SetMap.fields.shape, CellOperations.fields.shape, CellFacts.fields.shape,

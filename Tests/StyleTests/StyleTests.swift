@@ -220,10 +220,10 @@ func noSleeps() {
     expectNone(places(programs) { $0.mentions("sleep(") })
 }
 
-@Test("Every rule that code cites is stated in docs/RULES.md")
+@Test("Every rule that code cites is stated in RULES.md")
 func rules() {
     let stated = Set(
-        (Repository.file("docs/RULES.md")?.lines ?? []).compactMap { line in
+        (Repository.file("docs/internals/RULES.md")?.lines ?? []).compactMap { line in
             line.firstMatch(of: /^- \*\*([SMCKTAVGE][0-9]+)\*\*/).map { String($0.1) }
         })
     #expect(stated.count > 50)

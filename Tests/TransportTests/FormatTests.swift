@@ -1,4 +1,4 @@
-// The bytes of frames and of the handshake, as docs/FORMATS.md gives them.
+// The bytes of frames and of the handshake, as FORMATS.md gives them.
 
 import Base
 import Testing

@@ -22,7 +22,7 @@ import Wire
         return writer.bytes
     }
 
-    @Test("The header's bytes are those of docs/FORMATS.md")
+    @Test("The header's bytes are those of FORMATS.md")
     func vector() throws {
         let frame = Frame(
             kind: .readReply, request: 0x0102_0304_0506_0708, head: [1, 2, 3], payload: [9, 9])

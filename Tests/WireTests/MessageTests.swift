@@ -147,7 +147,7 @@ extension Samples {
         }
     }
 
-    @Test("The test vectors of docs/FORMATS.md hold")
+    @Test("The test vectors of FORMATS.md hold")
     func vectors() {
         let request = MetadataRequest(session: .none, query: .read(.attributes(.root)))
         let numbers = [UInt8](repeating: 0, count: 24)

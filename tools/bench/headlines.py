@@ -54,12 +54,3 @@ def shared_files(ratios: Ratios, rival: str) -> str:
     return f"Against {rival}, with **two clients and TLS**: " + claims(
         ratios, subjects, "Martlet's rate"
     )
-
-
-def tls(ratios: Ratios) -> str:
-    subjects = {
-        "seq_write_1m.daemon_cpu": "large writes",
-        "seq_read_other.daemon_cpu": "large reads",
-    }
-    costs = {name: ratios[name].inverted() for name in subjects}
-    return "TLS 1.3 needs no setup. " + claims(costs, subjects, "With it, the CPU time")

@@ -22,10 +22,6 @@ class Estimate(NamedTuple):
         """Whether the measurement shows a difference."""
         return self.interval is not None and not self.interval[0] <= 1 <= self.interval[1]
 
-    def inverted(self) -> "Estimate":
-        interval = self.interval and (1 / self.interval[1], 1 / self.interval[0])
-        return Estimate(1 / self.ratio, interval, self.pairs)
-
     def __str__(self) -> str:
         if self.interval is None:
             return f"{self.ratio:.2f}"

@@ -77,6 +77,13 @@ def lint() -> Iterator[Job]:
         yield Job(f"lint.{name}", tuple(command.split()), Load.WAITING, files)
 
 
+def manual() -> Iterator[Job]:
+    yield Job("manual.links", ("tools/manual/links",), Load.WAITING, EVERYTHING)
+    tool, page = "tools/manual/commands", "docs/reference/COMMANDS.md"
+    command = (tool, "--check", f"{PROGRAMS}/martlet")
+    yield script("manual.commands", Load.WAITING, *command, reads=[tool, page], builds=[MARTLET])
+
+
 def short_job_name(test: Test) -> str:
     """A module of unit tests, a suite of cluster tests, or a scenario of the simulator."""
     if is_seed(test):
@@ -210,6 +217,7 @@ def mutants() -> Iterator[Job]:
 
 def ci(tree: Tree) -> Iterator[Job]:
     yield from lint()
+    yield from manual()
     yield from short_tests(t for t in TESTS if not (t.name in LARGE_SCOPES or is_seed(t)))
     seeds = short_tests(filter(is_seed, TESTS))
     yield from sample(seeds, (len(seeds) + 1) // 2, tree)

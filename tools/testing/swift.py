@@ -39,7 +39,7 @@ ALSO_READ = {
     "StyleTests": EVERYTHING,
     "ClusterTests.CapacityTests": ("Tests/Programs/counters.c",),
     "ClusterTests.S3Tests": ("Tests/Programs/mounts.py",),
-    "ClusterTests.TutorialTests": ("docs/TUTORIAL.md",),
+    "ClusterTests.TutorialTests": ("docs/start/TUTORIAL.md", "docs/operating/FAILOVER.md"),
 }
 
 CLUSTER = "ClusterTests"

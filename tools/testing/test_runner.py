@@ -236,4 +236,5 @@ class TableTests(unittest.TestCase):
 
     def test_few_jobs_read_the_manual(self) -> None:
         readers = {j.name for _, j in self.jobs if any(p.startswith(swift.MANUAL) for p in j.reads)}
-        self.assertEqual(readers, {"StyleTests", "ClusterTests.TutorialTests", "hosts"})
+        checks = {"manual.links", "manual.commands", "ClusterTests.TutorialTests"}
+        self.assertEqual(readers, {"StyleTests", "hosts", *checks})

@@ -1,4 +1,4 @@
-// Erasure codes, and the place of a coded layer (docs/FORMATS.md, decision 0070).
+// Erasure codes, and the place of a coded layer (FORMATS.md, decision 0070).
 //
 // A *stripe* stores one frozen layer as data shards and parity shards. Each shard is a chunk in a
 // *column*, which is a replica set with one member. A *group* lists the columns of its stripes.

@@ -1,4 +1,4 @@
-// Volumes and their snapshots, as the masters' log and the commands see them (docs/VOLUMES.md).
+// Volumes and their snapshots, as the masters' log and the commands see them (VOLUMES.md).
 
 package struct VolumeID: Identifier, Coded {
     package let rawValue: UInt32

@@ -1,4 +1,4 @@
-// The manifest of a stripe, which every shard stores in its last block (docs/FORMATS.md).
+// The manifest of a stripe, which every shard stores in its last block (FORMATS.md).
 //
 // The *stream* of a shard is the concatenation of the payloads of its blocks. Parity covers the
 // streams of the data shards, each padded with zeros to the longest.

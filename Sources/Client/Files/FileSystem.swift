@@ -1,7 +1,7 @@
 // The client's file system interface. Calls are thread-safe and block, so they must not run on an
 // event loop.
 //
-// This module is the fourth of the client's layers; docs/ARCHITECTURE.md lists them. `LockRank`
+// This module is the fourth of the client's layers; ARCHITECTURE.md lists them. `LockRank`
 // states the lock order.
 //
 // Invariants:

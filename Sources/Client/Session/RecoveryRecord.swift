@@ -1,4 +1,4 @@
-// The records of the recovery log (docs/FORMATS.md). Every later release must read them.
+// The records of the recovery log (FORMATS.md). Every later release must read them.
 
 package import Base
 

@@ -1,4 +1,4 @@
-// The item stream of a checkpoint (M15, docs/FORMATS.md) and the digest of a state. The file tree
+// The item stream of a checkpoint (M15, FORMATS.md) and the digest of a state. The file tree
 // and the master state write their items to the same stream.
 
 package import Base

@@ -70,7 +70,7 @@ package struct QuorumDiagnosis {
         let network = "check the firewalls, routes and MTU"
         let recover =
             "stop all masters, move their directories away, and restore them with martlet meta "
-            + "recover and martlet meta load (RECOVERY.md)"
+            + "recover and martlet meta load (docs/operating/RESTORE.md)"
         if isNew {
             return start + "; if the cell had data, the masters have lost their disks: " + recover
         }

@@ -1,4 +1,4 @@
-// The unit of the metadata archive (docs/FORMATS.md). A record starts at a block boundary, lies
+// The unit of the metadata archive (FORMATS.md). A record starts at a block boundary, lies
 // within one chunk, and describes itself, so that recovery needs nothing from the masters.
 
 import Base

@@ -2,7 +2,7 @@
 // `Supervisor` manages the chunk servers. The methods of `Leader` route work between its fields.
 // LeaderQueries.swift follows a query from arrival to reply, and LeaderChanges.swift does the same
 // for a change. A *turn* is one call of `MasterCore.step`, which handles a batch of events. Codes
-// such as M14 name rules in docs/RULES.md.
+// such as M14 name rules in RULES.md.
 //
 // This state is not replicated. A new leader rebuilds it from the log, clients and chunk servers.
 

@@ -1,4 +1,4 @@
-// The file of `martlet meta dump` (docs/FORMATS.md, section dump): a header, the plan of a
+// The file of `martlet meta dump` (FORMATS.md, section dump): a header, the plan of a
 // checkpoint, and its blocks. The header has the plan's hash, and the plan has each block's hash.
 //
 // Invariant: a `MetadataDump` exists only if the whole file has been verified.

@@ -1,4 +1,4 @@
-// Encodes the state as the blocks of a checkpoint (M15, docs/FORMATS.md). A checkpoint contains all
+// Encodes the state as the blocks of a checkpoint (M15, FORMATS.md). A checkpoint contains all
 // data that is not derived, in a fixed order, so equal states give equal bytes. The encoder works a
 // few items at a time on a copy, which shares memory with the live state until that changes.
 //

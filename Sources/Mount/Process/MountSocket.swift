@@ -1,4 +1,4 @@
-// The abstract sockets on which the processes of a mount accept requests (docs/FORMATS.md).
+// The abstract sockets on which the processes of a mount accept requests (FORMATS.md).
 
 import Base
 import Glibc

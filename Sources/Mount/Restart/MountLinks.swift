@@ -1,5 +1,5 @@
 // What a mount process inherits from the process that starts it: descriptors and its role. They
-// travel in the hidden option `--links` (docs/FORMATS.md).
+// travel in the hidden option `--links` (FORMATS.md).
 
 import CFuse
 import Glibc

@@ -1,4 +1,4 @@
-// The memory that the successive processes of one mount share (docs/FORMATS.md). It is a `memfd`
+// The memory that the successive processes of one mount share (FORMATS.md). It is a `memfd`
 // with a header, the request slots and the client's recovery log.
 //
 // Invariant: one process writes to it at a time. Each locks the byte of its generation, and waits

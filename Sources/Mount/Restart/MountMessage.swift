@@ -1,5 +1,5 @@
 // The messages between a mount process and its keeper, its supervisor or `martlet mount --restart`
-// (docs/FORMATS.md). The two sides can run different releases, so unknown messages are ignored.
+// (FORMATS.md). The two sides can run different releases, so unknown messages are ignored.
 
 import Base
 import Platform

@@ -1,5 +1,5 @@
 // What an operator should know of a cell: findings with codes that do not change, the worst first.
-// The rules behind `martlet health`; docs/MONITORING.md lists the codes.
+// The rules behind `martlet health`; HEALTH.md lists the codes.
 
 package import Base
 

@@ -1,4 +1,4 @@
-// What the gateway stores in the extended attribute of a file or directory. docs/FORMATS.md has the
+// What the gateway stores in the extended attribute of a file or directory. FORMATS.md has the
 // format.
 //
 // Invariant: users of a mount can write the attribute, so decoding validates everything. An

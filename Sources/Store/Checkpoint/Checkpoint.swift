@@ -1,4 +1,4 @@
-// The index written down: the coding of a checkpoint (docs/FORMATS.md).
+// The index written down: the coding of a checkpoint (FORMATS.md).
 // A checkpoint is a sequence of blocks of up to 1 MiB, each at a multiple of 1 MiB in its file.
 // Invariants:
 //  1. A block carries cell, disk, the checkpoint's sequence, its own index, and the checksum of

@@ -1,5 +1,5 @@
 // 16 chunks of the index, packed: each is coded by what differs from the one before
-// (docs/FORMATS.md, *chunk group*). Chunks with few extents have them in the code; what others have
+// (FORMATS.md, *chunk group*). Chunks with few extents have them in the code; what others have
 // is beside it, in packed pages.
 //
 // Invariant: a group can be unpacked: it was packed here, or checked when it was read.

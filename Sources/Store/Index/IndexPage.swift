@@ -1,6 +1,6 @@
 // The extents of up to 32 blocks of a chunk: as they are while the chunk changes, or packed. A
 // disk has hundreds of millions of them, and most say what was to be expected after the one before:
-// such a one takes 2 to 4 bytes instead of 40 (decision 0021; docs/FORMATS.md, *index page*).
+// such a one takes 2 to 4 bytes instead of 40 (decision 0021; FORMATS.md, *index page*).
 //
 //   open -> packed  when many others were changed since
 //   packed -> open  to be changed

@@ -1,4 +1,4 @@
-// The bytes of a log: segment header, group header, record (docs/FORMATS.md).
+// The bytes of a log: segment header, group header, record (FORMATS.md).
 // Invariants:
 //  1. Every header carries cell, disk, segment generation, offset and number inside its CRC: an
 //     old record in a recycled segment, or one in a wrong place, is no record (S5).

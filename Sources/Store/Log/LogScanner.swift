@@ -1,6 +1,6 @@
 // Reading a segment back: finding records in its bytes, and telling rot from a torn tail.
 //
-// Verdict (docs/FORMATS.md): `synced` is the highest number that any valid header promises to have
+// Verdict (FORMATS.md): `synced` is the highest number that any valid header promises to have
 // been durable. A missing or bad record at or below it is rot: reported, never shortened away.
 // The first one above it is where the log was torn: it and all after it never happened.
 // Invariants:

@@ -1,4 +1,4 @@
-// The write-ahead log of one disk (docs/FORMATS.md). Records are appended in memory and written in
+// The write-ahead log of one disk (FORMATS.md). Records are appended in memory and written in
 // groups, with one durable write per group. Records that are appended during a write join the next
 // group. Each group also records how much of the log was durable before it; an idle log writes an
 // empty group, the *mark*, for that purpose.
@@ -69,7 +69,7 @@ package struct SegmentLog: Sendable {
         }
         var length: Int { bodyStart + payload.count }
         private var bodyStart: Int { RecordFrame.size + header.count }
-        /// Whether the payload is aligned to a sector in the segment (docs/FORMATS.md).
+        /// Whether the payload is aligned to a sector in the segment (FORMATS.md).
         private var isDirect: Bool {
             payload.count >= Limits.largePayload && bodyStart % Limits.recordAlignment == 0
         }

@@ -1,4 +1,4 @@
-// The first block of a checkpoint's file (docs/FORMATS.md): what the checkpoint consists of, and
+// The first block of a checkpoint's file (FORMATS.md): what the checkpoint consists of, and
 // where in the log a start from it goes on. It is written last, so a checkpoint is there when its
 // manifest is and every block has the hash that the plan says. The content of a *large* manifest
 // does not fit its block, and follows the last block of the plan instead.

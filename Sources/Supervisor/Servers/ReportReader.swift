@@ -148,7 +148,7 @@ struct ReportReader: Sendable {
         if isAhead {
             alarm(
                 " in epoch \(set.epoch), but the log has only epoch \(current.epoch): the "
-                    + "masters have lost state; the set is frozen; see RECOVERY.md")
+                    + "masters have lost state; the set is frozen; see docs/operating/RESTORE.md")
         }
         cluster.reviews.add(state)
         context.inference.observe(set, context.metadata)

@@ -1,4 +1,4 @@
-// The byte format of a snapshot stream (docs/FORMATS.md). This file does no I/O.
+// The byte format of a snapshot stream (FORMATS.md). This file does no I/O.
 //
 // Invariants:
 //  1. The CRC of a record covers all earlier records, so a lost or moved one is detected at once.

@@ -1,4 +1,4 @@
-// The frame: all that crosses a socket. docs/FORMATS.md has its table and test vectors.
+// The frame: all that crosses a socket. FORMATS.md has its table and test vectors.
 //
 //  offset  size  field
 //       0     4  magic "MRTF"

@@ -1,5 +1,5 @@
 // What a process tells of itself: numbers and distributions of times, for `martlet top` in frames
-// and for Prometheus as text. docs/MONITORING.md says what to look at.
+// and for Prometheus as text. METRICS.md says what to look at.
 //
 // Invariants:
 //  1. Times are nanoseconds here and seconds in text, as Prometheus wants them.

@@ -15,7 +15,7 @@ struct Health: ParsableCommand {
         abstract: "Report problems of the cell, with their causes and remedies.",
         discussion: """
             Exit codes: 0, healthy; 1, warning; 2, critical; 3, unknown (for example, a wrong key \
-            or a usage error). docs/MONITORING.md lists the health codes.
+            or a usage error). docs/reference/HEALTH.md lists the health codes.
             """,
         subcommands: [HealthMute.self, HealthUnmute.self])
 

@@ -1,4 +1,4 @@
-// bench: measures parts of Martlet alone. Each prints figures for docs/PERFORMANCE.md; none is a
+// bench: measures parts of Martlet alone. Each prints figures for PERFORMANCE.md; none is a
 // test.
 //   bench namespace [MILLIONS]             memory and time of the masters' state
 //   bench rights [CLIENTS]                 of that with directories that clients have (1,000)

@@ -1,7 +1,7 @@
 // bench store-start --hard-disk: startup and checkpoints of a full, modelled hard disk.
 //
 // Logging terabytes would take many minutes, so the benchmark encodes the first checkpoint itself
-// (docs/FORMATS.md), for files of 64 MiB. The store then starts from it, writes through two
+// (FORMATS.md), for files of 64 MiB. The store then starts from it, writes through two
 // checkpoint intervals, and is killed just before the next checkpoint, when the replay is longest.
 // Times are those of the model plus the store's real processor time.
 

@@ -1,4 +1,4 @@
-# docs/KUBERNETES.md explains these values. Set either `masters` or `cell.enabled`.
+# docs/operating/HELM.md explains these values. Set either `masters` or `cell.enabled`.
 
 # The masters of an existing cell, as HOST or HOST:PORT.
 masters: []
