@@ -65,6 +65,7 @@ import Testing
             try run([helper, source, place])
             #expect(try handle("open", "/in/f") == "3\n")
             #expect(try handle("where", "/in") == place + "/in\n")
+            try cell.check("mounting.removed_handles", place)
 
             // Two commands in a row, of which the second is quick.
             let leaving = try Running(["\(cell.folder)/umount.fuse.martlet", place])
@@ -97,15 +98,35 @@ import Testing
 
             let outcome = try cell.martlet("umount", cell.mount, "--deadline", "20")
             #expect(outcome.errors.contains("the cell is still mounted at"))
-            try cell.kill("mount")
-            for line in try cell.martlet("client", "list").output.split(separator: "\n") {
-                let columns = line.split(separator: " ")
-                if columns.dropFirst().first == "mount" {
-                    try cell.martlet("client", "evict", String(columns[0]))
-                }
-            }
-            #expect(try cell.martlet("cat", "/new/f").output == "unsynced")
+            try expectDurable(cell)
             withExtendedLifetime(holder) {}
         }
+    }
+
+    @Test(
+        "sync covers the whole mount through the bind mount of a directory or a file",
+        .enabled(if: geteuid() == 0), arguments: ["part", "part/file"])
+    func boundPart(name: String) throws {
+        try Cell.with { cell in
+            try cell.shell(
+                """
+                mkdir mnt/part mnt/new; touch mnt/part/file; cp -r mnt/part part
+                unshare -m sh -ec 'mount --bind mnt/\(name) \(name); printf unsynced >mnt/new/f
+                    \(Cell.program) sync \(name)'
+                """)
+            try expectDurable(cell)
+        }
+    }
+
+    /// Expects that /new/f survives a crash of the mount.
+    private func expectDurable(_ cell: Cell) throws {
+        try cell.kill("mount")
+        for line in try cell.martlet("client", "list").output.split(separator: "\n") {
+            let columns = line.split(separator: " ")
+            if columns.dropFirst().first == "mount" {
+                try cell.martlet("client", "evict", String(columns[0]))
+            }
+        }
+        #expect(try cell.martlet("cat", "/new/f").output == "unsynced")
     }
 }

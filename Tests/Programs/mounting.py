@@ -4,6 +4,7 @@
 # ruff: noqa: B023
 
 import ctypes
+import errno
 import os
 import re
 import signal
@@ -16,6 +17,7 @@ from support import (
     Call,
     eventually,
     get,
+    put,
     thread_states,
 )
 
@@ -96,3 +98,16 @@ def handles(how, mount, file, place):
         if f < 0:
             sys.exit(os.strerror(ctypes.get_errno()))
         print(os.stat(f).st_size if how == "open" else os.readlink(f"/proc/self/fd/{f}"))
+
+
+def removed_handles(mount):
+    """The handle of a removed file is stale at once."""
+    c, root = ctypes.CDLL(None, use_errno=True), os.open(mount, os.O_RDONLY)
+    os.mkdir(f"{mount}/removed")
+    for number in range(20):
+        path, handle = f"{mount}/removed/{number}", ctypes.create_string_buffer(b"\x80", 136)
+        put(path)
+        assert not c.name_to_handle_at(-100, path.encode(), handle, (ctypes.c_int * 1)(), 0)
+        os.unlink(path)
+        assert c.open_by_handle_at(root, handle, os.O_RDONLY) < 0, f"{path} was opened"
+        assert ctypes.get_errno() == errno.ESTALE

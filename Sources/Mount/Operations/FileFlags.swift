@@ -31,6 +31,7 @@ extension FuseOperations {
         if command == DeletedRequest.ioctl {
             return DeletedControl(request, on: inode(number), self).serve(input)
         }
+        if command == SyncControl.ioctl { return syncAll(request) }
         guard let wish = Wish(command) else { return request.fail(.notImplemented) }
         let isExtended = wish == .getExtended || wish == .setExtended
         let answer = request.attempt { (cancellation) throws(FileError) -> [UInt8] in

@@ -305,6 +305,14 @@ extension FuseOperations {
         if done != nil { request.replyDone() }
     }
 
+    /// Answers `SyncControl.ioctl`.
+    func syncAll(_ request: FuseRequest) {
+        let done: Void? = reporting(nil, request) { (cancellation, report) throws(FileError) in
+            try fileSystem.syncAll(cancellation, report: report)
+        }
+        if done != nil { fuse_reply_ioctl(request.raw, 0, nil, 0) }
+    }
+
     func release(_ request: FuseRequest, _ info: UnsafePointer<fuse_file_info>) {
         files.release(info.pointee.fh)
         request.replyDone()

@@ -37,6 +37,9 @@ extension FuseOperations {
             }
         }
         guard let found else { return }
+        // The masters keep a removed file until its last close has reached them. If it were open on
+        // this mount, the kernel would have its inode, and would not ask.
+        if found.kind != .directory, found.links == 0 { return request.fail(.stale) }
         var entry = fuse_entry_param(found)
         // The mounted directory has the node number 1, whatever its inode id is.
         if found.inode == root {

@@ -22,11 +22,21 @@ struct SyncCommand: ParsableCommand {
             }
             place = MountPoint(end == place.path.startIndex ? "/" : String(place.path[..<end]))
         }
-        let directory = open(place.path, O_RDONLY | O_DIRECTORY | O_CLOEXEC)
-        guard directory >= 0 else { throw MartletError(errno: errno, place.path) }
-        defer { close(directory) }
-        guard fsync(directory) != 0 else { return }
+        // Nothing is written to the cell through the bind mount of a socket or a device.
+        let kind = LocalFile.status(place.path).map { $0.st_mode & S_IFMT }
+        if let kind, kind != S_IFDIR, kind != S_IFREG { return }
+        let file = open(place.path, O_RDONLY | O_CLOEXEC)
+        guard file >= 0 else { throw MartletError(errno: errno, place.path) }
+        defer { close(file) }
+        let isRoot = place.entry?.root == "/"
+        guard (isRoot ? fsync(file) : ioctl(file, UInt(SyncControl.ioctl))) != 0 else { return }
         let code = errno
+        guard code != ENOTTY else {
+            throw MartletError(
+                .failed,
+                "\(place.path) is a bind mount, and its mount process runs an older release: sync "
+                    + "the original mount point, or run martlet mount --restart there")
+        }
         guard code == EIO || code == ENOSPC else { throw MartletError(errno: code, place.path) }
         throw MartletError(
             .failed,

@@ -85,7 +85,8 @@ struct Unmount: ParsableCommand {
             guard isSynced else {
                 throw MartletError(.failed, "\(message)\(namespace), and the sync failed")
             }
-            write(error: "martlet: \(message)\(namespace)")
+            // The bind mount of a part is expected to leave its original behind.
+            if entry.root == "/" { write(error: "martlet: \(message)\(namespace)") }
             return nil
         }
         while !process.hasEnded(within: 50) { try wait.check() }
