@@ -52,6 +52,8 @@ extension Cell {
 
             try cell.kill("chunkserver-2")
             #expect(try cell.has(bytes, at: "/v/file"))
+            let verified = try cell.attempt(["verify", "/v"])
+            #expect(verified.status == 4 && verified.output.contains(/chunkserver-2.*cannot be/))
             try eventually("health warns") {
                 let health = try cell.attempt(["health"])
                 return health.status == 1 && health.output.contains("SHARDS_MISSING")

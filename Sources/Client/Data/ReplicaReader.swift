@@ -58,6 +58,7 @@ package struct ReplicaReader: Sendable {
     let layers: Layers
     let routes: SetRoutes
     let waits: WaitLog
+    private let absent = AbsentDisks()
 
     /// Returns the content of a block up to the end of the file, or nil if the file has changed and
     /// the block must be located again. Errors: io (all replicas are damaged), interrupted,
@@ -242,6 +243,14 @@ package struct ReplicaReader: Sendable {
     package func copies(
         of block: FileBlock, of node: OpenInode, _ deadline: Deadline
     ) throws(FileError) -> BlockCopies? {
+        let found = try compare(block, of: node, deadline)
+        found.map(absent.note)
+        return found
+    }
+
+    private func compare(
+        _ block: FileBlock, of node: OpenInode, _ deadline: Deadline
+    ) throws(FileError) -> BlockCopies? {
         var last: BlockCopies?
         for attempt in 0..<Self.tries {
             if attempt > 0 { try deadline.pause(Limits.replicaRetry) }
@@ -250,9 +259,8 @@ package struct ReplicaReader: Sendable {
             }
             if place.stripe != nil {
                 last = try shards(of: block, at: place, node, deadline) ?? last
-                if let last, !last.copies.contains(where: { $0.content == .unavailable }) {
-                    return last
-                }
+                let awaited = last.map(absent.omit)?.copies.contains { $0.content == .unavailable }
+                if awaited == false { return last }
                 continue
             }
             // Backups refuse a request without a current record number (C13).
@@ -264,7 +272,10 @@ package struct ReplicaReader: Sendable {
             var found = BlockCopies(
                 offset: UInt64(block.rawValue) * UInt64(Limits.block), set: place.set, copies: [])
             for location in view.locations {
-                let answer = try content(of: block, at: place, node, from: location, deadline)
+                let answer =
+                    absent.isSkipped(location, routes)
+                    ? .unavailable
+                    : try content(of: block, at: place, node, from: location, deadline)
                 if case .content(let bytes) = answer { found.length = bytes.count }
                 let content: CopyContent =
                     switch answer {
@@ -274,7 +285,8 @@ package struct ReplicaReader: Sendable {
                     }
                 found.copies.append(BlockCopies.Copy(disk: location.disk, content: content))
             }
-            if found.areAlike { return found }
+            let present = absent.omit(from: found)
+            if present.areAlike || present.copies.isEmpty { return found }
             // Damage is reported at once, because a repair could hide it from the next attempt.
             if found.copies.contains(where: { $0.content == .damaged }) { return found }
             last = found
@@ -289,7 +301,8 @@ package struct ReplicaReader: Sendable {
     ) throws(FileError) -> BlockCopies? {
         let read = node.state.withLock { $0.read(of: block, count: 1, at: place) }
         let answer = try content(of: block, at: place, node, deadline)
-        guard let shards = try source.stripes.check(read, in: node.session, deadline) else {
+        let checked = try source.stripes.check(read, without: absent, in: node.session, deadline)
+        guard let shards = checked else {
             forgetChain(at: place, block, of: node)
             return nil
         }

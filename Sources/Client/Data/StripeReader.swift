@@ -193,9 +193,10 @@ package final class StripeReader: Sendable {
 
     /// Reads a block and its parity from their own shards. Returns the disk and the fault of each,
     /// or nil as `recover` does.
-    func check(_ read: BlockRead, in session: ClientSession, _ deadline: Deadline)
-        throws(FileError) -> [(DiskID, ShardFault?)]?
-    {
+    func check(
+        _ read: BlockRead, without absent: AbsentDisks, in session: ClientSession,
+        _ deadline: Deadline
+    ) throws(FileError) -> [(DiskID, ShardFault?)]? {
         guard let layer = read.codedLayer, let stripe = layer.stripe else { return nil }
         let own = Self.rows(of: read, stripe)
         var targets = [own]
@@ -210,6 +211,10 @@ package final class StripeReader: Sendable {
         }
         var results: [(DiskID, ShardFault?)] = []
         for target in targets {
+            if let place = location(of: target.position, stripe), absent.isSkipped(place, routes) {
+                results.append((place.disk, .unavailable))
+                continue
+            }
             guard let found = try recover(target, of: layer, isDirect: true, in: session, deadline),
                 let disk = location(of: target.position, stripe)?.disk
             else { return nil }
