@@ -144,6 +144,20 @@ import Testing
             try cell.up()
             try cell.martlet("get", "/data", cell.folder + "/got")
             #expect(firstDifference(cell.folder + "/data", cell.folder + "/got") == nil)
+
+            // An option --disk replaces the default directory.
+            try cell.kill("chunkserver-1")
+            let server = try cell.start([
+                "chunkserver", "serve", "--dir", own, "--disk", own + "/disk-2",
+                "--key", cell.path + "/cell.key",
+                "--listen", cell.address(of: "chunkserver-1") ?? "",
+                "--masters", "1=" + (cell.address(of: "master-1") ?? ""),
+            ])
+            try eventually("health names the omitted disk") {
+                try cell.attempt(["health"]).output.contains("add --disk \(own)/disk,")
+            }
+            server.signal(SIGTERM)
+            _ = try server.wait(limit: 20)
         }
     }
 

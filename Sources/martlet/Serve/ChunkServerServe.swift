@@ -132,7 +132,8 @@ struct ChunkServerServe: ParsableCommand {
         running.stop()
     }
 
-    private var paths: [String] { disk.isEmpty ? [server.dir + "/disk"] : disk }
+    private var defaultPath: String { server.dir + "/disk" }
+    private var paths: [String] { disk.isEmpty ? [defaultPath] : disk }
 
     /// Fails only if no disk can be used.
     private func findDisks(
@@ -148,13 +149,14 @@ struct ChunkServerServe: ParsableCommand {
         // The server that these disks name may still run on its own host, with its other disks.
         let haveMoved = homes.contains { $1.isOnAnotherHost(than: $0) }
         let identity = known ?? (haveMoved ? ServerID(rawValue: .random(in: 0 ... .max)) : nil)
-        let disks = ServerDisks(paths, of: identity, in: target.cell, called: name) {
+        var disks = ServerDisks(paths, of: identity, in: target.cell, called: name) {
             path, isEmpty in
             guard isEmpty else { return copies[path] }
             return server.mustExist
                 ? MartletError(.notFound, "\(path) is empty: is its disk mounted?")
                 : mounts.refusal(toFill: path)
         }
+        disks.noteOmission(of: defaultPath, from: paths, in: target.cell)
         if disks.usable.isEmpty, !copies.isEmpty {
             // A clone that systemd restarted would take over at the next restart of its original.
             for refusal in disks.refusals { logger.critical("halted: \(refusal)") }

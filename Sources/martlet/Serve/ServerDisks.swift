@@ -65,6 +65,17 @@ struct ServerDisks {
         }
     }
 
+    /// The first `--disk` replaces the default directory, which may hold replicas of the cell.
+    mutating func noteOmission(of path: String, from paths: [String], in cell: CellID) {
+        guard let omitted = DiskFolder.superblock(of: path), omitted.cell == cell,
+            !paths.contains(where: { DiskFolder.superblock(of: $0)?.disk == omitted.disk })
+        else { return }
+        let text =
+            "\(path) is a disk of this cell, but no --disk names it: add --disk \(path), or remove "
+            + "the directory once all sets have their replicas"
+        refusals.append(MartletError(.usage, text))
+    }
+
     /// `copies` lists the directories that have this disk.
     private func check(
         _ path: String, _ superblock: Superblock, in cell: CellID, sameDiskAs copies: [String]
