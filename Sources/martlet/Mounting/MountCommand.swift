@@ -27,9 +27,10 @@ struct MountCommand: ParsableCommand {
     var mountpoint: String?
     @Option(
         name: .customShort("o"),
-        help:
-            "Options: cache=SIZE, buffer=SIZE, key=FILE, log=FILE, deadline=TIME, bg, keeper, ro, …"
-    )
+        help: """
+            Options: cache=SIZE, buffer=SIZE, key=FILE, log=FILE, metrics=HOST:PORT, \
+            deadline=TIME, bg, keeper, exclusive, idmap, noacl, and those of mount(8), such as ro.
+            """)
     var options: [String] = []
     @Option(help: "The key file (default: the key in the cell's directory).")
     var key: String?
@@ -282,9 +283,10 @@ struct MountCommand: ParsableCommand {
         let name = "martlet\(point.path.replacing("/", with: "-")).log"
         if geteuid() == 0 { return "/var/log/\(name)" }
         let own = getenv("XDG_STATE_HOME").map { String(cString: $0) }
-        let home = getenv("HOME").map { String(cString: $0) + "/.local/state" }
-        guard let state = own ?? home else {
-            throw MartletError(.usage, "HOME is not set: specify the log file with --log FILE")
+        // mount(8) removes HOME for the fstab option `user`.
+        let home = getenv("HOME") ?? getpwuid(geteuid())?.pointee.pw_dir
+        guard let state = own ?? home.map({ String(cString: $0) + "/.local/state" }) else {
+            throw MartletError(.usage, "this user has no home directory: add -o log=FILE")
         }
         try LocalFile.makeDirectories("\(state)/martlet")
         return "\(state)/martlet/\(name)"
