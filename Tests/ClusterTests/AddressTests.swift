@@ -53,6 +53,30 @@ import Testing
         }
     }
 
+    @Test("A command names the master that has another key")
+    func strayKey() throws {
+        let (cell, other) = (try Cell(), try Cell())
+        defer { for each in [cell, other] { each.remove() } }
+        let ports = [27_484, 27_485, 27_486]
+        var (own, stray) = (Hosts(cell: cell), Hosts(cell: other))
+        for folder in [cell.folder, other.folder] {
+            try run([
+                Cell.program, "init", "--masters", "127.0.0.1:27484", "--key", folder + "/key",
+            ])
+        }
+        try own.start(master: 1, ports)
+        try stray.start(master: 2, ports)
+        let words = [
+            "status", "--cell", "127.0.0.1:27484,127.0.0.1:27485", "--key", cell.folder + "/key",
+        ]
+        try eventually("it is named") {
+            let errors = try cell.attempt(words).errors
+            return errors.contains("only some masters accept this key")
+                && errors.contains(/27485.*refuses the connection/)
+        }
+        for running in [own.masters[1], stray.masters[2]] { try own.end(running) }
+    }
+
     @Test("Masters and chunk servers get new addresses, one by one or all at once; data stays")
     func moved() throws {
         let cell = try Cell()

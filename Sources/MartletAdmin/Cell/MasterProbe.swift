@@ -96,6 +96,12 @@ extension MartletError {
     /// The error for a failed connection. Without a leader, it lists the state of each master.
     package init(_ error: ClientError, of target: CellTarget) {
         self.init(error)
+        if case .refused(let reason, _) = error, reason == .wrongKey || reason == .otherCell {
+            let masters = MasterProbe(target)
+            guard !masters.up.isEmpty else { return }
+            let cause = "only some masters accept this key: check the others' addresses and keys"
+            message = ([cause] + masters.lines).joined(separator: "\n")
+        }
         guard status == .unreachable else { return }
         let masters = MasterProbe(target)
         if let leader = masters.unreachableLeader {

@@ -205,7 +205,7 @@ final class S3Connection: ChannelDuplexHandler, @unchecked Sendable {
             headers: head.headers.map { HTTPField($0.lowercased(), $1) }, domain: gateway.domain,
             isLenient: gateway.isLenient)
         guard privacy != nil || gateway.allowsPlain || Admission.isHealthCheck(request) else {
-            throw S3Error(.accessDenied, "This cell requires TLS from other hosts; use https://.")
+            throw S3Error(.accessDenied, "This cell requires TLS except on loopback; use https://.")
         }
         request.isEncrypted = privacy?.isEncrypted == true
         return request

@@ -110,6 +110,12 @@ struct CellOptions: ParsableArguments {
 
     func address() throws(MartletError) -> CellAddress {
         guard let choice = try choice() else {
+            if case let names = CellFile.names.map(\.printable), !names.isEmpty {
+                throw MartletError(
+                    .usage,
+                    "no cell is selected. Use --cell NAME or set MARTLET_CELL=NAME, with one of "
+                        + "the configured cells: \(names.joined(separator: ", "))")
+            }
             throw MartletError(
                 .usage,
                 "no cell is selected. Use --cell CELL or set MARTLET_CELL=CELL, where CELL is a "
