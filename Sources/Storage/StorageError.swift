@@ -18,10 +18,20 @@ package enum StorageError: Error, Hashable, Sendable, CustomStringConvertible {
     package var description: String {
         switch self {
         case .system(let call, let path, let number):
-            "\(call) \(path): \(systemMessage(number)) (errno \(number))"
+            "\(call) \(path): \(systemMessage(number)) (errno \(number))" + remedy
         case .inUse(let path, let process):
             "\(path) is in use by process \(process)"
         case .noThread(let text): text
+        }
+    }
+
+    private var remedy: String {
+        switch code {
+        case EACCES: "; give the directory to the server's user with `chown -R`"
+        case EROFS:
+            "; remount the file system read-write. Under systemd, add the directory to the "
+                + "service's ReadWritePaths"
+        default: ""
         }
     }
 }

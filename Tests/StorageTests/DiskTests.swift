@@ -214,6 +214,14 @@ struct DiskTests {
         }
     }
 
+    @Test(
+        "A folder that the server may not write is an error with a remedy",
+        arguments: [(EACCES, "chown"), (EROFS, "ReadWritePaths")])
+    func remedy(number: Int32, word: String) {
+        let error = StorageError.system(call: "mkdir", path: "/mnt/a", errno: number)
+        #expect(error.description.contains(word))
+    }
+
     @Test("After a failed change nothing more is carried out, on any file (S4)")
     func failure() throws {
         let folder = TestFolder()
