@@ -17,8 +17,8 @@ from pathlib import Path
 from unittest import mock
 
 from . import stages, swift
-from .__main__ import environment
 from .jobs import ROOT, Job, Load, Stage
+from .plans import environment
 from .records import FAILED, NOT_RUN, PASSED, Records, Tree
 from .runner import ISOLATE, Runner, can_isolate
 
