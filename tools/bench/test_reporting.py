@@ -2,30 +2,72 @@
 
 import random
 import unittest
+from xml.etree import ElementTree
 
+import chart
 import headlines
 import pages
 import paired
+import readings
 from results import FACTOR, Comparison, Figure
+
+
+RATIOS = {
+    "A": paired.Estimate(2.84, (0.42, 19.07), 4),
+    "B": paired.Estimate(3.43, (3.18, 3.69), 4),
+    "C": paired.Estimate(0.96, (0.93, 0.99), 4),
+    "D": paired.Estimate(0.1, None, 1),
+}
 
 
 class HeadlineTests(unittest.TestCase):
     def test_an_interval_that_includes_1_gives_no_figure(self) -> None:
-        ratios = {
-            "a": paired.Estimate(2.84, (0.42, 19.07), 4),
-            "b": paired.Estimate(3.43, (3.18, 3.69), 4),
-            "c": paired.Estimate(0.96, (0.93, 0.99), 4),
-            "d": paired.Estimate(9, None, 1),
-        }
         self.assertEqual(
-            headlines.claims(ratios, {name: name.upper() for name in ratios}, "The rate"),
-            "The rate is 3.4 times for B and 0.96 times for C. "
+            headlines.claims(RATIOS),
+            "Martlet is 3.4 times as fast at B and 0.96 times as fast at C. "
             "There is no measurable difference for A and D.",
         )
         self.assertEqual(
-            headlines.claims(ratios, {"a": "A"}, "The rate"),
-            "There is no measurable difference for A.",
+            headlines.claims({"A": RATIOS["A"]}), "There is no measurable difference for A."
         )
+
+    def test_only_a_shown_loss_is_named(self) -> None:
+        self.assertEqual(headlines.losses(RATIOS, "X"), "X is faster at C.")
+        self.assertIn("not measurably faster", headlines.losses({"B": RATIOS["B"]}, "X"))
+
+
+class ReadingTests(unittest.TestCase):
+    def test_figures_have_two_digits(self) -> None:
+        values = (25_290, 996, 9.96, 2.04, 0.0456, 0)
+        expected = ["25,000", "1,000", "10", "2.0", "0.046", "0"]
+        self.assertEqual([*map(readings.rounded, values)], expected)
+        times = [*map(readings.time, (0.0123, 0.46, 59, 1_860, 8_280))]
+        self.assertEqual(times, ["12 ms", "0.46 s", "59 s", "31 min", "2.3 h"])
+
+    def test_rounding_keeps_an_interval_on_its_side_of_1(self) -> None:
+        found = paired.Estimate(1.23, (1.04, 1.46), 4)
+        self.assertEqual(readings.with_interval(found), "1.2 (1.04–1.5)")
+
+    def test_a_figure_comes_from_its_own_part(self) -> None:
+        text = "rest\n  wait  2 ms\n\nloss\n  wait  1.5 h\n\n| a | 1,200 | 0.5 (0.4–0.6) |\n"
+        output = readings.Output("x", text)
+        self.assertEqual(output.part("loss").seconds("wait"), 5_400)
+        self.assertEqual(output.number(r"a \| #"), 1_200)
+        self.assertEqual(output.estimate(r"a \| # \|")[:2], (0.5, (0.4, 0.6)))
+        with self.assertRaisesRegex(ValueError, "0 times"):
+            output.part("rest").number("# h")
+        with self.assertRaisesRegex(ValueError, "2 times"):
+            output.seconds("wait")
+
+
+class ChartTests(unittest.TestCase):
+    def test_points_lie_on_a_logarithmic_axis(self) -> None:
+        rows = {f"<{name}>": {"X": found} for name, found in RATIOS.items()}
+        points = ElementTree.fromstring(chart.draw({"G": rows})).findall(".//{*}circle")
+        self.assertEqual([p.get("fill") == "white" for p in points], [True, False, False, True])
+        self.assertEqual([p.get("cx") for p in points], ["606", "621", "519", "338"])
+        axis = chart.Axis(RATIOS.values())
+        self.assertEqual([*map(axis.position, (1 / 16, 1, 32))], [300, 522, 800])
 
 
 class StatisticsTests(unittest.TestCase):
@@ -80,9 +122,9 @@ class StatisticsTests(unittest.TestCase):
 
 class PagesTests(unittest.TestCase):
     def test_only_the_named_part_changes(self) -> None:
-        page = "- <!-- begin a -->\n{}  <!-- end a -->\n<!-- begin b -->\nkept\n<!-- end b -->\n"
-        for old in ("", "  old\n  text\n"):
-            self.assertEqual(pages.replace(page.format(old), "a", "new"), page.format("  new\n"))
+        page = "<!-- begin a -->\n{}<!-- end a -->\n<!-- begin b -->\nkept\n<!-- end b -->\n"
+        for old in ("", "old\ntext\n"):
+            self.assertEqual(pages.replace(page.format(old), "a", "new"), page.format("new\n\n"))
 
     def test_missing_markers_are_an_error(self) -> None:
         with self.assertRaisesRegex(ValueError, "end a"):
