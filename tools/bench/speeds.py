@@ -6,7 +6,7 @@ import chart
 import headlines
 from measurements import RIVALS
 from paired import Estimate
-from readings import Compared, Output, Readings, factor, rounded, time, with_interval
+from readings import Compared, Readings, factor, rounded, time, with_interval
 from results import markdown
 
 # The name of each figure in the manual, and its unit.
@@ -63,8 +63,11 @@ def against(values: Compared, rows: Rows, baseline: str, head: list[str]) -> str
     )
 
 
-def s3_comparison(readings: Readings) -> Output:
-    return readings.output("s3").part("| workload | unit | seaweedfs | martlet |")
+def s3_figure(readings: Readings, name: str) -> tuple[list[float], Estimate]:
+    """Return the rates of Martlet and of SeaweedFS, and their ratio."""
+    table = readings.output("s3").part("| workload | unit | seaweedfs | martlet |")
+    start = rf"`{name}` \| \S+ \| # \| # \|"
+    return table.numbers(start)[::-1], table.estimate(start)
 
 
 def by_rival(readings: Readings) -> chart.Groups:
@@ -75,14 +78,10 @@ def by_rival(readings: Readings) -> chart.Groups:
             for figure, (text, _) in rows.items()
         }
 
-    table = s3_comparison(readings)
     return {
         "One client": group("one-client", ONE_CLIENT, ["moosefs"]),
         "Two clients": group("shared-files", SHARED, list(RIVALS)),
-        "S3": {
-            text: {"SeaweedFS": table.estimate(rf"`{name}` \| \S+ \| # \| # \|")}
-            for name, (text, _) in S3.items()
-        },
+        "S3": {text: {"SeaweedFS": s3_figure(readings, name)[1]} for name, (text, _) in S3.items()},
     }
 
 
@@ -145,11 +144,10 @@ def leader(readings: Readings) -> str:
 
 
 def s3(readings: Readings) -> str:
-    table, rows = s3_comparison(readings), []
+    rows = []
     for name, row in S3.items():
-        start = rf"`{name}` \| \S+ \| # \| # \|"
-        rates = table.numbers(start)[::-1]
-        rows.append([", ".join(row), *map(rounded, rates), with_interval(table.estimate(start))])
+        rates, ratio = s3_figure(readings, name)
+        rows.append([", ".join(row), *map(rounded, rates), with_interval(ratio)])
     copy = readings.output("s3").seconds(r"time, median and maximum \|")
     listing = readings.output("s3-listing")
     first, later = (listing.number(rf"{name} \| # ms") / 1e3 for name in ("first page", "median"))
