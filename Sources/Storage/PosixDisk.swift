@@ -321,7 +321,7 @@ extension PosixDisk {
         }
         guard isFirst, case .system(let number) = failure else { return }
         let error = StorageError.system(call: call, path: folder.path(of: file), errno: number)
-        logger.critical("\(error); the disk stops")
+        logger.critical("the disk stops: \(error)")
     }
 
     private func create(_ file: DiskFile, size: Int) -> Result<Void, DiskFailure> {

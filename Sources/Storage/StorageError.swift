@@ -29,8 +29,9 @@ package enum StorageError: Error, Hashable, Sendable, CustomStringConvertible {
         switch code {
         case EACCES: "; give the directory to the server's user with `chown -R`"
         case EROFS:
-            "; remount the file system read-write. Under systemd, add the directory to the "
-                + "service's ReadWritePaths"
+            // The kernel also makes a damaged file system read-only.
+            "; if `dmesg` shows errors of this file system, repair or replace the disk. Otherwise "
+                + "mount it read-write and, under systemd, add it to the service's ReadWritePaths"
         default: ""
         }
     }

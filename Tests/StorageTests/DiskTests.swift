@@ -216,7 +216,7 @@ struct DiskTests {
 
     @Test(
         "A folder that the server may not write is an error with a remedy",
-        arguments: [(EACCES, "chown"), (EROFS, "ReadWritePaths")])
+        arguments: [(EACCES, "chown"), (EROFS, "ReadWritePaths"), (EROFS, "repair")])
     func remedy(number: Int32, word: String) {
         let error = StorageError.system(call: "mkdir", path: "/mnt/a", errno: number)
         #expect(error.description.contains(word))

@@ -1,5 +1,5 @@
-// The disks that a comparison of replicas has waited for in vain. Later blocks do not wait for them
-// again, so a server that is down delays `verify` once, and not at every block.
+// The disks that did not answer during a comparison of replicas. Later blocks skip them, so a
+// server that is down delays `verify` once, and not at every block.
 
 import Base
 import ClientSessions

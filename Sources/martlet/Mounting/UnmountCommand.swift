@@ -85,7 +85,7 @@ struct Unmount: ParsableCommand {
             guard isSynced else {
                 throw MartletError(.failed, "\(message)\(namespace), and the sync failed")
             }
-            // The bind mount of a part is expected to leave its original behind.
+            // After a bind mount of a subdirectory, the original mount is expected to remain.
             if entry.root == "/" { write(error: "martlet: \(message)\(namespace)") }
             return nil
         }
