@@ -165,6 +165,7 @@ def package() -> Iterator[Job]:
         reads=[
             *(*MANUAL, "LICENSE", *swift.within("tools/packaging", but=["chart"])),
             *(f"tools/{name}" for name in ("check-package", "package", "install", "monitoring")),
+            *("tools/manual/links", "tools/README.md", "tools/bench/README.md"),
         ],
         builds=[Job("package", making, Load.BUILD, builds=(MARTLET,))],
     )
