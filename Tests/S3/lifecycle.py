@@ -33,7 +33,8 @@ def prefix_and_tag(stage):
         set_rules(client, bucket, "<Prefix>log</Prefix>" + PAST, tag + PAST).ok()
     kept = ["lo", "log-folder/", "log-of-root/a", "other"]
     eventually("the objects expire", lambda: s3.keys(bucket.path) == kept)
-    eventually("the rest is reported", lambda: "1 expired objects" in stage.log_tails())
+    # Either gateway may still be removing the empty directories until it reports.
+    eventually("both report the rest", lambda: stage.log_tails().count("1 expired objects") == 2)
     assert not (bucket.folder / "log").exists()
     s3("DELETE", bucket.path, query={"lifecycle": ""}).ok()
     refused(s3("GET", bucket.path, query={"lifecycle": ""}), 404, "NoSuchLifecycleConfiguration")
