@@ -122,4 +122,31 @@ extension MasterGroup {
         group.run(milliseconds: 1_000)
         #expect(group.impaired.isEmpty)
     }
+
+    @Test("If every open set has a slow disk, the leader opens one set without it")
+    func setWithoutSlowDisk() {
+        let group = MasterGroup(masters: 1, servers: 4)
+        // One of the last two disks is always full, so the first disk joins every set.
+        for full in [3, 2] {
+            group.servers[full].used = 100 << 30
+            group.run(milliseconds: 4_000)
+            group.servers[full].used = 1 << 30
+        }
+        group.run(milliseconds: 2_000)
+        let (slow, before) = (group.servers[0].disk, group.allSets.count)
+        #expect(group.allSets.allSatisfy { $0.configuration.members.contains(slow) })
+        group.servers[0].flushTime = 150_000
+        group.run(milliseconds: 4_000)
+        #expect(group.allSets.count == before + 1)
+        #expect(group.allSets.count { !$0.configuration.members.contains(slow) } == 1)
+    }
+
+    @Test("A slow disk that every set needs causes no new sets")
+    func neededSlowDisk() {
+        let group = MasterGroup.running(servers: 3)
+        let before = group.allSets.count
+        group.servers[0].flushTime = 150_000
+        group.run(milliseconds: 4_000)
+        #expect(group.allSets.count == before)
+    }
 }

@@ -4,6 +4,7 @@
 //  1. A set on fewer servers than its goal is created only after servers have had time to register.
 //  2. Closing a set only steers new chunks away from it. A closed set still accepts writes, so
 //     reopening it changes nothing for its replicas.
+//  3. If a set without a slow disk is possible, one is open, so that new chunks can avoid the disk.
 
 import Base
 import MasterState
@@ -59,14 +60,19 @@ struct SetAllocator: Sendable {
         // Tiny sets fill up between two reports, so more of them are kept open.
         let wanted = context.options.setSize < 1 << 20 ? Self.setsPerRound : Limits.openSetsPerDisk
         let disks = Self.eligibleDisks(in: view, goal, cluster, context)
+        let lacksFastSet = Self.lacksFastSet(of: setClass, view, cluster.sets)
         guard
-            setClass != .cell || !view.links.isIntact || disks.count < view.disks.count
+            lacksFastSet || setClass != .cell || !view.links.isIntact
+                || disks.count < view.disks.count
                 || disks.contains(where: { cluster.sets.openCount(on: $0.id) < wanted })
         else { return }
         let allowed = Set(disks.map(\.id))
         var counts = Self.openCounts(among: allowed, of: setClass, view, cluster.sets)
         var lacking = disks.preferring { !view.isForeign($0) }.preferring { !view.isSlow($0) }
-            .map(\.id).filter { counts[$0] ?? 0 < wanted }
+            .map(\.id)
+        let needsExtraSet = lacksFastSet && lacking.allSatisfy { counts[$0] ?? 0 >= wanted }
+        if needsExtraSet { for disk in lacking { counts[disk] = wanted - 1 } }
+        lacking.removeAll { counts[$0] ?? 0 >= wanted }
         if !view.sets.isEmpty { lacking.removeAll { context.faults.hasJustReturned($0, now: now) } }
         var random = context.random
         defer { context.random = random }
@@ -79,7 +85,9 @@ struct SetAllocator: Sendable {
                 goal: goal, including: disk, in: view, random: &random, isAllowed: allowed.contains,
                 copysets: { cluster.views.copysets(of: $0, context) })
             let servers = Set(choice?.members.compactMap { view.disk($0)?.server.unit } ?? [])
-            guard let choice, isSettled || !goal.isShort(servers.count) else {
+            guard let choice, isSettled || !goal.isShort(servers.count),
+                !needsExtraSet || !view.hasSlowDisk(choice.members)
+            else {
                 lacking.removeAll { $0 == disk }
                 continue
             }
@@ -97,6 +105,7 @@ struct SetAllocator: Sendable {
                     goal: setClass.goal, medium: setClass.medium)
                 context.submit(creation, for: .createSet)
             }
+            if needsExtraSet { return }
             for member in reopened?.members ?? choice.members { counts[member, default: 0] += 1 }
             view.countPrimary(reopened?.primary ?? choice.primary)
         }
@@ -112,6 +121,21 @@ struct SetAllocator: Sendable {
         }.preferring { !view.isIsolated($0.server) }.preferring {
             !LinkFaults.awaitsProbe($0.server, goal, cluster.links, context)
         }
+    }
+
+    /// Whether the class has open sets, and each of them has a slow disk.
+    private static func lacksFastSet(of setClass: SetClass, _ view: ClusterView, _ sets: SetTable)
+        -> Bool
+    {
+        guard !view.sets.isEmpty, view.sets.allSatisfy({ view.hasSlowDisk($0.members) }) else {
+            return false
+        }
+        // The view omits a new set until it serves.
+        var isLacking = true
+        view.forEachOpenSet(in: sets, of: setClass) { state in
+            if !view.hasSlowDisk(state.configuration.members) { isLacking = false }
+        }
+        return isLacking
     }
 
     /// Counts for each disk the open sets that have no member outside `allowed`.
@@ -157,6 +181,12 @@ struct SetAllocator: Sendable {
             return set
         }
         return nil
+    }
+}
+
+extension ClusterView {
+    fileprivate func hasSlowDisk(_ members: [DiskID]) -> Bool {
+        members.contains { disk($0).map(isSlow) ?? false }
     }
 }
 
