@@ -220,6 +220,7 @@ package struct ClusterView: Hashable, Sendable {
 
     /// Whether the disk's flushes take much longer than those of most disks.
     package func isSlow(_ disk: Disk) -> Bool { disk.delayClass > slowestUsual }
+    package func slowCount(of ids: [DiskID]) -> Int { ids.count { disk($0).map(isSlow) ?? false } }
 
     /// Whether a few new chunks could fill the disk while the cell still has room: it has less than
     /// 1 GiB free, and its free share is below three quarters of the cell's.

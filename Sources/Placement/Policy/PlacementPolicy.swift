@@ -87,14 +87,13 @@ package enum PlacementPolicy {
     {
         guard members.count == model.count else { return false }
         let (own, other) = (view.positions(of: members), view.positions(of: model))
-        func slow(_ positions: [Int]) -> Int { positions.count { view.isSlow(view.disks[$0]) } }
         func foreign(_ positions: [Int]) -> Int {
             positions.count { view.isForeign(view.disks[$0]) }
         }
         func hubs(_ disks: [DiskID]) -> Int { disks.count { view.connects($0, to: disks) } }
         return own.count == members.count && view.isSeparated(own, asWellAs: other)
-            && slow(own) <= slow(other) && foreign(own) <= foreign(other)
-            && hubs(members) >= hubs(model)
+            && view.slowCount(of: members) <= view.slowCount(of: model)
+            && foreign(own) <= foreign(other) && hubs(members) >= hubs(model)
     }
 
     /// One more member for a set, of the disks that `isAllowed` lets pass; nil if there is no

@@ -4,7 +4,8 @@
 //  1. A set on fewer servers than its goal is created only after servers have had time to register.
 //  2. Closing a set only steers new chunks away from it. A closed set still accepts writes, so
 //     reopening it changes nothing for its replicas.
-//  3. If a set without a slow disk is possible, one is open, so that new chunks can avoid the disk.
+//  3. If every open set has a slow disk, a set without one is opened, so that new chunks can avoid
+//     the disk. Failure domains, media and links outrank speed, so they can exclude such a set.
 
 import Base
 import MasterState
@@ -18,6 +19,28 @@ struct SetAllocator: Sendable {
     private static let examinedDisks = 32_768
     /// The maximum number of closed sets to consider for reuse before creating a set.
     private static let reuseCandidates = 64
+
+    /// The sets that one round may open: their class, their goal and the disks they may use.
+    private struct Scope {
+        let setClass: SetClass
+        let goal: Redundancy
+        let allowed: Set<DiskID>
+
+        /// Returns nil if no set can include the disk, or if invariant 1 excludes the best one.
+        func chooseMembers(
+            including disk: DiskID, _ view: ClusterView, _ cluster: LiveCluster,
+            _ context: inout MasterContext
+        ) -> MemberChoice? {
+            var random = context.random
+            defer { context.random = random }
+            let choice = PlacementPolicy.chooseMembers(
+                goal: goal, including: disk, in: view, random: &random, isAllowed: allowed.contains,
+                copysets: { cluster.views.copysets(of: $0, context) })
+            let servers = Set(choice?.members.compactMap { view.disk($0)?.server.unit } ?? [])
+            let isSettled = context.now - cluster.servers.lastRegistration >= registrationTime
+            return isSettled || !goal.isShort(servers.count) ? choice : nil
+        }
+    }
 
     private var reusable = ReusableSets()
 
@@ -66,49 +89,59 @@ struct SetAllocator: Sendable {
                 || disks.count < view.disks.count
                 || disks.contains(where: { cluster.sets.openCount(on: $0.id) < wanted })
         else { return }
-        let allowed = Set(disks.map(\.id))
-        var counts = Self.openCounts(among: allowed, of: setClass, view, cluster.sets)
-        var lacking = disks.preferring { !view.isForeign($0) }.preferring { !view.isSlow($0) }
+        let scope = Scope(setClass: setClass, goal: goal, allowed: Set(disks.map(\.id)))
+        var candidates = disks.preferring { !view.isForeign($0) }.preferring { !view.isSlow($0) }
             .map(\.id)
-        let needsExtraSet = lacksFastSet && lacking.allSatisfy { counts[$0] ?? 0 >= wanted }
-        if needsExtraSet { for disk in lacking { counts[disk] = wanted - 1 } }
-        lacking.removeAll { counts[$0] ?? 0 >= wanted }
-        if !view.sets.isEmpty { lacking.removeAll { context.faults.hasJustReturned($0, now: now) } }
-        var random = context.random
-        defer { context.random = random }
-        lacking.shuffle(using: &random)
-        let isSettled = now - cluster.servers.lastRegistration >= Self.registrationTime
-        for _ in 0..<min(Self.setsPerRound, Self.examinedDisks / max(1, view.disks.count) + 1) {
+        if !view.sets.isEmpty {
+            candidates.removeAll { context.faults.hasJustReturned($0, now: now) }
+        }
+        let attempts = min(Self.setsPerRound, Self.examinedDisks / max(1, view.disks.count) + 1)
+        if lacksFastSet {
+            for disk in candidates.shuffled(using: &context.random).prefix(attempts) {
+                guard let choice = scope.chooseMembers(including: disk, view, cluster, &context),
+                    view.slowCount(of: choice.members) == 0
+                else { continue }
+                openSet(like: choice, on: disk, scope, &view, &cluster, &context)
+                return
+            }
+        }
+        var counts = Self.openCounts(among: scope.allowed, of: setClass, view, cluster.sets)
+        var lacking = candidates.filter { counts[$0] ?? 0 < wanted }
+        lacking.shuffle(using: &context.random)
+        for _ in 0..<attempts {
             lacking.removeAll { counts[$0] ?? 0 >= wanted }
             guard let disk = lacking.min(by: { counts[$0] ?? 0 < counts[$1] ?? 0 }) else { return }
-            let choice = PlacementPolicy.chooseMembers(
-                goal: goal, including: disk, in: view, random: &random, isAllowed: allowed.contains,
-                copysets: { cluster.views.copysets(of: $0, context) })
-            let servers = Set(choice?.members.compactMap { view.disk($0)?.server.unit } ?? [])
-            guard let choice, isSettled || !goal.isShort(servers.count),
-                !needsExtraSet || !view.hasSlowDisk(choice.members)
-            else {
+            guard let choice = scope.chooseMembers(including: disk, view, cluster, &context) else {
                 lacking.removeAll { $0 == disk }
                 continue
             }
-            let reopened = reopenSet(of: setClass, on: disk, cluster.sets, &context) { set in
-                set.members.allSatisfy(allowed.contains)
-                    && view.hasHub(set.members)
-                    && PlacementPolicy.isAsGood(set.members, as: choice.members, in: view)
-            }
-            if reopened == nil {
-                cluster.views.expect(copyset: choice.members, now: now)
-                let reason = choice.reason.text { cluster.servers.name(of: $0, context) }
-                context.report("creating a replica set: \(reason)")
-                let creation = Command.Action.createSet(
-                    members: choice.members, primary: choice.primary, minMembers: goal.minMembers,
-                    goal: setClass.goal, medium: setClass.medium)
-                context.submit(creation, for: .createSet)
-            }
-            if needsExtraSet { return }
-            for member in reopened?.members ?? choice.members { counts[member, default: 0] += 1 }
-            view.countPrimary(reopened?.primary ?? choice.primary)
+            let members = openSet(like: choice, on: disk, scope, &view, &cluster, &context)
+            for member in members { counts[member, default: 0] += 1 }
         }
+    }
+
+    /// Reopens a set of the disk that is as good as `choice`, or else creates the chosen set.
+    /// Counts the set's primary in `view`, and returns its members.
+    @discardableResult private mutating func openSet(
+        like choice: MemberChoice, on disk: DiskID, _ scope: Scope, _ view: inout ClusterView,
+        _ cluster: inout LiveCluster, _ context: inout MasterContext
+    ) -> [DiskID] {
+        let reopened = reopenSet(of: scope.setClass, on: disk, cluster.sets, &context) { set in
+            set.members.allSatisfy(scope.allowed.contains)
+                && view.hasHub(set.members)
+                && PlacementPolicy.isAsGood(set.members, as: choice.members, in: view)
+        }
+        if reopened == nil {
+            cluster.views.expect(copyset: choice.members, now: context.now)
+            let reason = choice.reason.text { cluster.servers.name(of: $0, context) }
+            context.report("creating a replica set: \(reason)")
+            let creation = Command.Action.createSet(
+                members: choice.members, primary: choice.primary, minMembers: scope.goal.minMembers,
+                goal: scope.setClass.goal, medium: scope.setClass.medium)
+            context.submit(creation, for: .createSet)
+        }
+        view.countPrimary(reopened?.primary ?? choice.primary)
+        return reopened?.members ?? choice.members
     }
 
     /// The disks that may get new sets. Their servers must have reported to this leader.
@@ -127,13 +160,12 @@ struct SetAllocator: Sendable {
     private static func lacksFastSet(of setClass: SetClass, _ view: ClusterView, _ sets: SetTable)
         -> Bool
     {
-        guard !view.sets.isEmpty, view.sets.allSatisfy({ view.hasSlowDisk($0.members) }) else {
-            return false
-        }
+        guard !view.sets.isEmpty, view.sets.allSatisfy({ view.slowCount(of: $0.members) > 0 })
+        else { return false }
         // The view omits a new set until it serves.
         var isLacking = true
         view.forEachOpenSet(in: sets, of: setClass) { state in
-            if !view.hasSlowDisk(state.configuration.members) { isLacking = false }
+            if view.slowCount(of: state.configuration.members) == 0 { isLacking = false }
         }
         return isLacking
     }
@@ -181,12 +213,6 @@ struct SetAllocator: Sendable {
             return set
         }
         return nil
-    }
-}
-
-extension ClusterView {
-    fileprivate func hasSlowDisk(_ members: [DiskID]) -> Bool {
-        members.contains { disk($0).map(isSlow) ?? false }
     }
 }
 
