@@ -58,7 +58,7 @@ package struct ReplicaReader: Sendable {
     let layers: Layers
     let routes: SetRoutes
     let waits: WaitLog
-    private let absent = AbsentDisks()
+    private let silent = SilentDisks()
 
     /// Returns the content of a block up to the end of the file, or nil if the file has changed and
     /// the block must be located again. Errors: io (all replicas are damaged), interrupted,
@@ -244,7 +244,7 @@ package struct ReplicaReader: Sendable {
         of block: FileBlock, of node: OpenInode, _ deadline: Deadline
     ) throws(FileError) -> BlockCopies? {
         let found = try compare(block, of: node, deadline)
-        found.map(absent.note)
+        found.map(silent.note)
         return found
     }
 
@@ -259,7 +259,7 @@ package struct ReplicaReader: Sendable {
             }
             if place.stripe != nil {
                 last = try shards(of: block, at: place, node, deadline) ?? last
-                let awaited = last.map(absent.omit)?.copies.contains { $0.content == .unavailable }
+                let awaited = last.map(silent.omit)?.copies.contains { $0.content == .unavailable }
                 if awaited == false { return last }
                 continue
             }
@@ -273,7 +273,7 @@ package struct ReplicaReader: Sendable {
                 offset: UInt64(block.rawValue) * UInt64(Limits.block), set: place.set, copies: [])
             for location in view.locations {
                 let answer =
-                    absent.isSkipped(location, routes)
+                    silent.isSkipped(location, routes)
                     ? .unavailable
                     : try content(of: block, at: place, node, from: location, deadline)
                 if case .content(let bytes) = answer { found.length = bytes.count }
@@ -285,7 +285,7 @@ package struct ReplicaReader: Sendable {
                     }
                 found.copies.append(BlockCopies.Copy(disk: location.disk, content: content))
             }
-            let present = absent.omit(from: found)
+            let present = silent.omit(from: found)
             if present.areAlike || present.copies.isEmpty { return found }
             // Damage is reported at once, because a repair could hide it from the next attempt.
             if found.copies.contains(where: { $0.content == .damaged }) { return found }
@@ -301,7 +301,7 @@ package struct ReplicaReader: Sendable {
     ) throws(FileError) -> BlockCopies? {
         let read = node.state.withLock { $0.read(of: block, count: 1, at: place) }
         let answer = try content(of: block, at: place, node, deadline)
-        let checked = try source.stripes.check(read, without: absent, in: node.session, deadline)
+        let checked = try source.stripes.check(read, without: silent, in: node.session, deadline)
         guard let shards = checked else {
             forgetChain(at: place, block, of: node)
             return nil

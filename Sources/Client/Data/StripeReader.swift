@@ -194,7 +194,7 @@ package final class StripeReader: Sendable {
     /// Reads a block and its parity from their own shards. Returns the disk and the fault of each,
     /// or nil as `recover` does.
     func check(
-        _ read: BlockRead, without absent: AbsentDisks, in session: ClientSession,
+        _ read: BlockRead, without silent: SilentDisks, in session: ClientSession,
         _ deadline: Deadline
     ) throws(FileError) -> [(DiskID, ShardFault?)]? {
         guard let layer = read.codedLayer, let stripe = layer.stripe else { return nil }
@@ -211,7 +211,7 @@ package final class StripeReader: Sendable {
         }
         var results: [(DiskID, ShardFault?)] = []
         for target in targets {
-            if let place = location(of: target.position, stripe), absent.isSkipped(place, routes) {
+            if let place = location(of: target.position, stripe), silent.isSkipped(place, routes) {
                 results.append((place.disk, .unavailable))
                 continue
             }

@@ -5,15 +5,15 @@ import Base
 import ClientSessions
 import Platform
 
-final class AbsentDisks: Sendable {
+final class SilentDisks: Sendable {
     private let disks = Locked<Set<DiskID>>([])
 
-    /// An absent disk is asked again once it appears healthy.
+    /// A silent disk is asked again once it appears healthy.
     func isSkipped(_ location: DiskLocation, _ routes: SetRoutes) -> Bool {
         disks.withLock { $0.contains(location.disk) } && !routes.isHealthy(location)
     }
 
-    /// The block without the copies that are unavailable because their disks are absent.
+    /// The block without the copies that are unavailable because their disks are silent.
     func omit(from block: BlockCopies) -> BlockCopies {
         var rest = block
         disks.withLock { disks in
