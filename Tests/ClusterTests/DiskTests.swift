@@ -126,7 +126,7 @@ import Testing
             _ = try cell.attempt(["up", cell.path, "--deadline", "0.1"])
             try eventually("health names the directory and the cause") {
                 try cell.attempt(["health"]).output.contains(
-                    /DISK_UNUSED: .*disk-2 is the disk of master 1/)
+                    /DISK_UNUSED: chunkserver-1 does not use .*disk-2 is the disk of master 1/)
             }
             #expect(try state("chunkserver-1/1", cell).contains(" up "))
             #expect(readText(own + "/server-id") == identity)

@@ -192,8 +192,8 @@ struct HealthText {
                 + "and start with an empty one"
         case .diskLost:
             return
-                "reattach the old disk, or wait: it is forgotten once its replicas have been "
-                + "rebuilt"
+                "reattach the old disk, or wait: it is forgotten about a minute after its replicas "
+                + "have been rebuilt"
         case .diskWorn:
             return "replace \(disk): martlet chunkserver list shows the progress of the drain"
         case .diskFailed: return nextForFailedDisk(of: server(finding.servers.first))
@@ -242,7 +242,7 @@ struct HealthText {
         case .diskOutdated:
             return "start the other chunk servers, or this one with its most recent disk; "
                 + Self.lossAdvice
-        case .diskUnused: return "correct that, or omit the --disk; then restart the server"
+        case .diskUnused: return "correct the cause or the --disk options; then restart the server"
         case .noInodes: return "remove other programs' files from that file system (df -i)"
         case .masterDiskHangs:
             return "check that disk and its load (dmesg, iostat), and that its file system is not "

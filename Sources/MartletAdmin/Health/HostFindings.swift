@@ -30,7 +30,7 @@ extension CellOverview {
         case .diskUnused:
             faultsByProcess.flatMap { host in
                 host.report.unusedDisks.map {
-                    fault(of: host, "does not use a disk: " + printable($0))
+                    fault(ofProcess: host, "does not use a disk: " + printable($0))
                 }
             }
         case .noInodes:
@@ -95,7 +95,7 @@ extension CellOverview {
             + Set(servers.filter(\.isUp).map(\.id.unit)).count
         guard skewed.count * 2 > min(others, HostFacts.faultLimit), skewed.count > 1,
             let leader = status.masters.first(where: \.isLeader)
-        else { return skewed.map { fault(of: $0, text($0.skew, "the leader's")) } }
+        else { return skewed.map { fault(ofProcess: $0, text($0.skew, "the leader's")) } }
         let median = skewed.map(\.skew).sorted()[skewed.count / 2]
         return [
             HealthFault(
@@ -106,6 +106,16 @@ extension CellOverview {
 
     private func fault(of host: HostFault, _ text: String) -> HealthFault {
         let name = name(of: host.role, host.node)
+        return HealthFault(subjects: [name], text: "\(name) \(text)")
+    }
+
+    /// Omits the disk's number from NAME/2, because any disk of a server can report its faults.
+    /// The name stays whole if NAME alone would be ambiguous.
+    private func fault(ofProcess host: HostFault, _ text: String) -> HealthFault {
+        let disk = name(of: host.role, host.node)
+        guard let name = disk.lastIndex(of: "/").map({ String(disk[..<$0]) }),
+            (try? servers(named: [name])) != nil
+        else { return fault(of: host, text) }
         return HealthFault(subjects: [name], text: "\(name) \(text)")
     }
 

@@ -71,8 +71,8 @@ struct ServerDisks {
             !paths.contains(where: { DiskFolder.superblock(of: $0)?.disk == omitted.disk })
         else { return }
         let text =
-            "\(path) is a disk of this cell, but no --disk names it: add --disk \(path), or remove "
-            + "the directory once all sets have their replicas"
+            "\(path) is a disk of this cell, but no --disk names it: add --disk \(path), or, if "
+            + "the disk is drained or all sets have their replicas, remove the directory"
         refusals.append(MartletError(.usage, text))
     }
 
