@@ -35,7 +35,13 @@ package struct KeyFile: Sendable {
     private static let kind = "cell key (`martlet init` creates one)"
 
     package init(reading path: String) throws(MartletError) {
-        try self.init(try TextFile(reading: path, as: Self.kind), from: path)
+        do {
+            try self.init(try TextFile(reading: path, as: Self.kind), from: path)
+        } catch var error where error.errno == EACCES {
+            error.message +=
+                "; run as the key file's owner, or get a client key for this user (martlet key new)"
+            throw error
+        }
         warnIfReadable(path)
     }
     private func warnIfReadable(_ path: String) {
