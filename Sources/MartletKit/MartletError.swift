@@ -99,7 +99,7 @@ public struct MartletError: Error, CustomStringConvertible, Sendable {
                 "no answer in time; check `martlet status`, or raise the timeout (--deadline)"
             case .readOnly:
                 "\(Self.text(of: EROFS)) (the client key is read-only, or the path is in a "
-                    + "snapshot or a mirror)"
+                    + "snapshot, a mirror or a demoted volume)"
             case .quota: "\(Self.text(of: EDQUOT)) (`martlet volume list` shows the limits)"
             default: Self.text(of: error.errno)
             }

@@ -377,7 +377,8 @@ package struct Refusal: Error, Hashable, Listed, CustomStringConvertible {
             "the volume has its own goal, or its data is still moving: run martlet volume set "
                 + "--goal inherit if it has a goal, and then martlet volume wait"
         case .bytesAboveQuota:
-            "the volume already has \(subject) bytes: choose a larger size, or remove files"
+            "the volume already has \(subject) bytes: choose a larger size, or remove files; a "
+                + "removed file counts until all clients have released it"
         case .filesAboveQuota:
             "the volume already has \(subject) files: choose a larger number, or remove files"
         case .unknownSnapshot: "there is no such snapshot (martlet snapshot list)"

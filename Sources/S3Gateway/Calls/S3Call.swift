@@ -122,7 +122,8 @@ extension S3Error {
             switch failure {
             case .accessDenied, .notPermitted:
                 (.accessDenied, "The mode, the ACL or a flag of a file or directory denies access.")
-            case .readOnly: (.accessDenied, "The key is in a snapshot or a mirror, so read-only.")
+            case .readOnly:
+                (.accessDenied, "Snapshots, mirrors and demoted volumes are read-only.")
             case .quota: (.quotaExceeded, "A quota is exceeded; see `martlet volume list`.")
             case .noSpace: (.insufficientStorage, "The cell is full; see `martlet health`.")
             case .tooLarge: (.entityTooLarge, "The object exceeds the largest size of a file.")
