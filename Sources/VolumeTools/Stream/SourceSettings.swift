@@ -1,5 +1,5 @@
-// The settings that travel with a replication, and that a promotion applies (V37). The goal and
-// the metadata limit stay behind, because they depend on the hardware of a cell.
+// The settings that travel with a replication, and that a promotion applies (V37). The goal, the
+// code, the media and the metadata limit stay behind, because they depend on a cell's hardware.
 
 package import Base
 package import MartletKit
