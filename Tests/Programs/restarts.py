@@ -23,6 +23,7 @@ from support import (
     Call,
     error_of,
     eventually,
+    is_dead,
     is_invalidating,
     martlet,
     outlast,
@@ -333,9 +334,7 @@ def both_killed():
                 os.kill(server, signal.SIGSTOP)
                 mount.process.kill()
                 os.kill(server, signal.SIGKILL)
-                eventually(
-                    "the process dies", lambda: ") Z" in Path(f"/proc/{server}/stat").read_text()
-                )
+                eventually("the process dies", lambda: is_dead(server))
         assert error_of(reader.result) in ("ENOTCONN", "ECONNABORTED", "EIO")
         again.run()
         martlet("umount", mount.path)

@@ -124,6 +124,14 @@ def thread_states(process):
     return of_threads(process, "stat")
 
 
+def is_dead(process):
+    """An orphan is a zombie until init reaps it, which can happen at once."""
+    try:
+        return ") Z" in Path(f"/proc/{process}/stat").read_text()
+    except (FileNotFoundError, ProcessLookupError):
+        return True
+
+
 def is_invalidating(mount):
     """Whether the process of a mount waits to drop a page that is being read."""
     return "(invalidate) D" in thread_states(mount)
