@@ -117,4 +117,21 @@ private func cell(
         #expect(balance(cell(used: [70, 60]), mebibytes: 5) == .even)
         #expect(balance(cell(used: [70, 0, 70], broken: [(0, 1)]), mebibytes: 20) == .noUsefulMove)
     }
+
+    @Test("A full disk gives replicas to a disk that is within the threshold")
+    func fullDisk() {
+        func balance(used: [UInt64]) -> AutomaticBalance {
+            let set = MovableSet(
+                set: SetID(rawValue: 1), epoch: .none, members: [disk(0)], bytes: 6 << 20)
+            return AutomaticBalance(
+                view: cell(used: used), sets: SetListing([set]), percent: 10,
+                minimum: Limits.balanceBytes)
+        }
+        let move = ReplicaMove(
+            set: SetID(rawValue: 1), epoch: .none, from: disk(0), to: disk(1), bytes: 6 << 20)
+        // Of 300 MiB: 100 % and 91 %; 94 % and 85 %; 100 % and 96 %.
+        #expect(balance(used: [300, 273]) == .plan([move]))
+        #expect(balance(used: [282, 255]) == .even)
+        #expect(balance(used: [300, 288]) == .even)
+    }
 }

@@ -208,8 +208,8 @@ extension CellOverview {
     fileprivate var balancing: String {
         if let obstacleToBalancing { return obstacleToBalancing }
         guard isSmall || isBalanced else {
-            return "usable disks differ by more than \(percent) % of their capacity; the leader "
-                + "looks for useful moves every \(Limits.balancePause.wholeSeconds) s"
+            return "disk usage is uneven; the leader looks for useful moves every "
+                + "\(Limits.balancePause.wholeSeconds) s"
         }
         switch AutomaticBalance(
             view: view, sets: movableSets, percent: percent, minimum: Limits.balanceBytes)

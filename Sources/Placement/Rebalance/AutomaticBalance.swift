@@ -17,11 +17,13 @@ package enum AutomaticBalance: Hashable, Sendable {
     /// Below this disk capacity, the minimum size of a plan shrinks in proportion.
     private static let largeDisk: UInt64 = 100 << 30
 
-    /// The planner for an automatic plan; `percent` is the threshold.
+    /// The planner for an automatic plan; `percent` is the threshold. A full disk fails writes and
+    /// blocks encodings, so it gives replicas to every disk that may still take some.
     package static func planner(for view: ClusterView, percent: UInt8) -> RebalancePlanner {
-        RebalancePlanner(view: view, threshold: Int(percent) * 10_000) {
-            MovePacer.automaticRate(of: $0) * planSeconds
-        }
+        RebalancePlanner(
+            view: view, threshold: Int(percent) * 10_000,
+            reserveThreshold: Limits.reservePercent * 10_000,
+            allowance: { MovePacer.automaticRate(of: $0) * planSeconds })
     }
 
     /// The limit for all moves together that the rates of their targets imply.

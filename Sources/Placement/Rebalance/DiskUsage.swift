@@ -42,8 +42,9 @@ struct DiskUsage: Sendable {
     func contains(_ disk: Int) -> Bool { levels[disk] != nil }
     func fullness(_ disk: Int) -> Int { levels[disk] ?? 0 }
     var mean: Int { sum / max(1, order.count) }
+    var highest: Int { order.last.map(fullness) ?? 0 }
     /// The difference between the fullest and the emptiest disk.
-    var spread: Int { (order.last.map(fullness) ?? 0) - (order.first.map(fullness) ?? 0) }
+    var spread: Int { highest - (order.first.map(fullness) ?? 0) }
 
     /// The standard deviation of fullness, rounded down, by Newton's method.
     var deviation: Int {

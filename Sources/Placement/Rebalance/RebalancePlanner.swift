@@ -44,6 +44,7 @@ package struct RebalancePlanner: Sendable {
 
     private let view: ClusterView
     private let threshold: Int
+    private let reserveThreshold: Int
     private var bytesLeft: UInt64
     /// For each disk, the bytes that it may still send or receive.
     private var allowances: [UInt64]
@@ -70,14 +71,17 @@ package struct RebalancePlanner: Sendable {
     /// millionths. The deviations of separate media are added.
     package let scoreBefore: Int
 
-    /// The plan ends when no two disks differ by more than `threshold` millionths. `maxBytes`
-    /// limits all moves together. A disk that has reached its `allowance` takes part in no more.
+    /// The plan ends when no two disks differ by more than `threshold` millionths. A lower
+    /// `reserveThreshold` applies if the fuller disk is using the share that is kept free.
+    /// `maxBytes` limits all moves together. A disk that has reached its `allowance` takes part in
+    /// no more.
     package init(
-        view: ClusterView, threshold: Int, maxBytes: UInt64 = .max,
+        view: ClusterView, threshold: Int, reserveThreshold: Int = .max, maxBytes: UInt64 = .max,
         allowance: (ClusterView.Disk) -> UInt64 = { _ in .max }
     ) {
         self.view = view
         self.threshold = threshold
+        self.reserveThreshold = min(threshold, reserveThreshold)
         bytesLeft = maxBytes
         allowances = view.disks.map(allowance)
         let media: [Medium?] = view.separatesMedia ? Medium.allCases : [nil]
@@ -87,7 +91,7 @@ package struct RebalancePlanner: Sendable {
     }
 
     /// Whether no two disks differ by more than the threshold after the moves so far.
-    package var isEven: Bool { usages.allSatisfy { $0.spread <= threshold } }
+    package var isEven: Bool { usages.allSatisfy { $0.spread <= threshold(at: $0.highest) } }
     private var usages: [DiskUsage] { earlier + [usage] + later }
 
     /// Completes the plan and returns its moves.
@@ -132,7 +136,11 @@ package struct RebalancePlanner: Sendable {
     }
 
     private func hasGap(_ giver: Int, _ taker: Int) -> Bool {
-        usage.fullness(giver) - usage.fullness(taker) > max(0, threshold)
+        usage.fullness(giver) - usage.fullness(taker) > max(0, threshold(at: usage.fullness(giver)))
+    }
+
+    private func threshold(at fullness: Int) -> Int {
+        fullness > (100 - Limits.reservePercent) * 10_000 ? reserveThreshold : threshold
     }
 
     // MARK: Choosing a source

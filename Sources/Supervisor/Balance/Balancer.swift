@@ -1,7 +1,7 @@
 // Computes rebalance plans, a part in each round. `Repairer` executes their moves.
 //
 //   condition                                          the leader
-//   disk usage differs by more than the setting, all   starts an automatic plan, and another
+//   disk usage is uneven (`AutomaticBalance`), all     starts an automatic plan, and another
 //   sets are healthy, and no plan is open              soon after that one has ended
 //   a continuing plan has no moves left                extends it, or ends it if no move helps
 //   no move of an automatic plan can proceed           cancels it
@@ -100,9 +100,7 @@ struct Balancer: Sendable {
             case .plan = AutomaticBalance(
                 moves: moves, in: view, minimum: context.options.balanceBytes)
         else { return }
-        context.report(
-            "disk usage differs by more than \(context.tolerance) %: moving \(moves.count) "
-                + "replicas")
+        context.report("disk usage is uneven: moving \(moves.count) replicas")
         let rate = AutomaticBalance.rate(of: moves, in: view)
         let plan = Rebalance(id: context.random.next() | 1, bytesPerSecond: rate, moves: moves)
         context.submit(.balance(plan), for: .operate)
