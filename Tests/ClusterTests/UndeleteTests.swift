@@ -85,7 +85,11 @@ extension Cell {
                 fails 7 mirror m deleted restore t --to /far/t
                 fails 1 'hard link' m deleted restore t --to /t
                 same "$(state ..; m deleted list /)" "$before"
-                rm inner/x; m deleted purge inner/x; m deleted restore .; ls t/a inner/c
+                # The third file waits for the room of x, which is still open.
+                exec 8< inner/x; rm inner/x; m deleted purge inner/x
+                $program deleted restore . 8<&- &
+                until [[ $(ls inner | wc -l) == 3 ]]; do kill -0 $!; done
+                exec 8<&-; wait $!; ls t/a inner/{a,b,c}
                 m snapshot create . s; mkdir late; touch late/f; rm late/f; m snapshot restore . s
                 m deleted restore --last .; ls late/f
                 """)

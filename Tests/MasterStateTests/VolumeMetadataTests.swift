@@ -268,4 +268,26 @@ struct VolumeMetadataTests {
         _ = volume.cell.unlink("f", in: volume.root, holders: [volume.cell.session])
         #expect(volume.tree.fits(volume.newFile(), withoutOrphansSince: .zero))
     }
+
+    @Test("A committed change is retried while a recent orphan holds the quota that it needs (V8)")
+    func orphanQuota() {
+        var volume = VolumeCell { $0.quota.files = 3 }
+        let session = volume.cell.session
+        let nameless = Creation(parent: volume.root, name: [], kind: .file, mode: 0)
+        volume.cell.succeeds(.create(nameless))
+        let first = volume.cell.create("f", in: volume.root)
+        _ = volume.cell.unlink("f", in: volume.root, holders: [session])
+        volume.cell.expect(.done, .raise(format: Feature.quotaRetries.format - 1))
+        volume.cell.fails(.quota, volume.newFile())
+        volume.cell.expect(.done, .raise(format: Feature.quotaRetries.format))
+        #expect(volume.cell.change(volume.newFile()) == .retry)
+        volume.cell.succeeds(.releaseOrphans([first]))
+        volume.cell.create("g", in: volume.root)
+        // Nothing waits for a nameless file, or for a removed file that stays open.
+        volume.cell.fails(.quota, volume.newFile())
+        _ = volume.cell.unlink("g", in: volume.root, holders: [session])
+        #expect(volume.cell.change(volume.newFile()) == .retry)
+        volume.cell.now = volume.cell.now + Limits.orphanTime + .seconds(1)
+        volume.cell.fails(.quota, volume.newFile())
+    }
 }

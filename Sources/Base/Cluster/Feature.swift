@@ -23,7 +23,7 @@ package enum Feature: Sendable {
     // Protocol 8, log format 5.
     case hostFacts, logMarks, lostSets, orphanedChunks, keptIdentities, volumeNotes
     case correctedDates, absentDisks, contentVersions, keyUmasks, directoryConditions
-    case directoryLocks, largeCheckpoints, coding, media
+    case directoryLocks, largeCheckpoints, coding, media, quotaRetries
 
     /// The log format that this release writes.
     package static let newestFormat: UInt16 = 5
@@ -46,7 +46,7 @@ package enum Feature: Sendable {
         case .concurrentConversions, .successions, .publications, .keyOwners, .fencedGrants: 4
         case .hostFacts, .logMarks, .lostSets, .orphanedChunks, .keptIdentities, .volumeNotes: 5
         case .correctedDates, .absentDisks, .contentVersions, .keyUmasks, .directoryConditions: 5
-        case .directoryLocks, .largeCheckpoints, .coding, .media: 5
+        case .directoryLocks, .largeCheckpoints, .coding, .media, .quotaRetries: 5
         }
     }
 

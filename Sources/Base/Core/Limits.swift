@@ -273,6 +273,8 @@ package enum Limits {
     package static let writerAhead = Interval.seconds(1)
     /// A client renews its session this often, so that it outlives 20 s without a network.
     package static let sessionRenewal = Interval.seconds(6)
+    /// The lifetime of an unused orphan. Its client releases it within two session renewals.
+    package static let orphanTime = sessionRenewal * 3
     /// So long a permit for a chunk holds (S13).
     package static let permitTime = Interval.seconds(600)
     /// Sessions that no client's own key opens: an operator needs one to revoke it.

@@ -24,8 +24,8 @@ extension FileTree {
         guard try staysInVolume(change) else { return false }
         switch context.isReplay ? .fits : verdict(on: change, by: session) {
         case .fits: break
-        case .exceeds: throw .quota
-        case .blocked: return false
+        case .exceeds where !awaitsOrphans(change): throw .quota
+        case .exceeds, .blocked: return false
         }
         if !context.isReplay, MetadataLedger.exceedsLimit(change, by: session, self) {
             throw .quota
@@ -42,6 +42,15 @@ extension FileTree {
         default: break
         }
         return true
+    }
+
+    /// Whether the leader will park the next attempt at a change that exceeds a quota (V8). It may
+    /// have proposed this attempt before it applied the changes that took the room. Only the leader
+    /// knows which nameless files are open, so all of them count here.
+    private func awaitsOrphans(_ change: Change) -> Bool {
+        let since = context.time + Limits.orphanTime * -1
+        return context.format >= Feature.quotaRetries.format
+            && fits(change, withoutOrphansSince: since) { _ in true }
     }
 
     /// The layer worker thaws files and allocates chunks in mirrors too.

@@ -5,9 +5,6 @@ import FileTree
 import Wire
 
 extension DeletedQuery {
-    /// The lifetime of an unused orphan. Its client releases it within two session renewals.
-    static let orphanTime = Limits.sessionRenewal * 3
-
     func reply(from files: DeletedAccess, at time: Timestamp) throws(FileError) -> VolumeReply {
         switch self {
         case .entries(let path, let first, let bytes):
@@ -15,8 +12,8 @@ extension DeletedQuery {
             return .deletedEntries(page.entries, next: page.next)
         case .delegations(let path): return .inodes(files.delegations(at: path), next: nil)
         case .probe(let directory, let names):
-            return .probe(
-                try files.probe(directory, names: names, orphansSince: time + Self.orphanTime * -1))
+            let since = time + Limits.orphanTime * -1
+            return .probe(try files.probe(directory, names: names, orphansSince: since))
         }
     }
 }

@@ -30,7 +30,7 @@ package struct DeletedFiles: Sendable {
         package var earlier = 0
     }
     /// A mount holds a removed file for a few seconds, and a lost client until its session expires.
-    private static let holdPatience = Limits.sessionTerm + Limits.sessionRenewal * 3
+    private static let holdPatience = Limits.sessionTerm + Limits.orphanTime
     private static let retryPause = Interval.milliseconds(250)
     private static let silentWait = Interval.seconds(3)
 
