@@ -35,6 +35,7 @@ package struct CellOverview: Sendable {
     private let formerHomes: [DiskID: Int]
     private let diskSets: [DiskID: DiskSets]
     private let ambiguousNames: Set<String>
+    private let ambiguousProcesses: Set<String>
 
     package enum Sets {
         case summary(SetSummary)
@@ -61,6 +62,8 @@ package struct CellOverview: Sendable {
             if !names.insert(server.name).inserted { ambiguous.insert(server.name) }
         }
         (self.homes, self.formerHomes, ambiguousNames) = (homes, formerHomes, ambiguous)
+        let processes = Dictionary(grouping: status.servers, by: \.processName)
+        ambiguousProcesses = Set(processes.filter { Set($1.map(\.id.unit)).count > 1 }.keys)
         switch sets {
         case .summary(let known): (summary, hasAllSets) = (known, false)
         case .all(let all):
@@ -88,6 +91,13 @@ package struct CellOverview: Sendable {
 
     func server(_ id: ServerID) -> ServerStatus? { indices[id].map { status.servers[$0] } }
     func name(of id: ServerID) -> String { server(id).map { name(of: $0) } ?? "server \(id)" }
+    /// NAME for the disk NAME/2, unless several processes have that name.
+    func processName(of id: ServerID) -> String {
+        guard let process = server(id)?.processName, !ambiguousProcesses.contains(process) else {
+            return name(of: id)
+        }
+        return process
+    }
 
     /// Sorts by name, with `chunkserver-2` before `chunkserver-10`.
     static func sorted(_ servers: [ServerStatus]) -> [ServerStatus] {
@@ -230,4 +240,11 @@ package struct CellOverview: Sendable {
 extension ServerStatus {
     /// The sum of a value over its disks.
     func total(_ value: (DiskReport) -> UInt64) -> UInt64 { disks.reduce(0) { $0 + value($1) } }
+}
+
+extension ServerStatus {
+    /// A process with several disks names them NAME/1, NAME/2 and so on.
+    fileprivate var processName: String {
+        name.lastIndex(of: "/").map { String(name[..<$0]) } ?? name
+    }
 }

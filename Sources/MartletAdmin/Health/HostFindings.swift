@@ -110,12 +110,9 @@ extension CellOverview {
     }
 
     /// Omits the disk's number from NAME/2, because any disk of a server can report its faults.
-    /// The name stays whole if NAME alone would be ambiguous.
     private func fault(ofProcess host: HostFault, _ text: String) -> HealthFault {
-        let disk = name(of: host.role, host.node)
-        guard let name = disk.lastIndex(of: "/").map({ String(disk[..<$0]) }),
-            (try? servers(named: [name])) != nil
-        else { return fault(of: host, text) }
+        guard host.role != .master else { return fault(of: host, text) }
+        let name = processName(of: ServerID(rawValue: host.node))
         return HealthFault(subjects: [name], text: "\(name) \(text)")
     }
 
