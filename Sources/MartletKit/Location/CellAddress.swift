@@ -108,7 +108,7 @@ package enum CellAddress {
         switch self {
         case .folder(let folder, _): return try folder.target(key: path)
         case .hosts(let hosts, _):
-            let file = try KeyFile(reading: path)
+            let file = try KeyFile(reading: path, forClient: true)
             guard let cell = file.cell else {
                 throw MartletError(
                     .denied, "\(path) has no cell ID after the key; copy the file again")

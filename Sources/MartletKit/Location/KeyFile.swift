@@ -34,12 +34,15 @@ package struct KeyFile: Sendable {
 
     private static let kind = "cell key (`martlet init` creates one)"
 
-    package init(reading path: String) throws(MartletError) {
+    /// With `forClient`, the error for an unreadable file also suggests a client key.
+    package init(reading path: String, forClient: Bool = false) throws(MartletError) {
         do {
             try self.init(try TextFile(reading: path, as: Self.kind), from: path)
         } catch var error where error.errno == EACCES {
-            error.message +=
-                "; run as the key file's owner, or get a client key for this user (martlet key new)"
+            error.message += "; run as the key file's owner"
+            if forClient {
+                error.message += ", or get a client key for this user (martlet key new)"
+            }
             throw error
         }
         warnIfReadable(path)
