@@ -99,39 +99,37 @@ private func cell(
         #expect(chosen(used: [250, 250, 250, 250], sets: [[0], [1], [2], [3]]) > 200)
         #expect(chosen(used: [250, 100], sets: [[0, 1]]) == 1_000)
     }
+}
+
+@Suite struct AutomaticBalanceTests {
+    private func balance(_ view: ClusterView, mebibytes: UInt64) -> AutomaticBalance {
+        let set = MovableSet(
+            set: SetID(rawValue: 1), epoch: .none, members: [disk(0)], bytes: mebibytes << 20)
+        return AutomaticBalance(
+            view: view, sets: SetListing([set]), percent: 10, minimum: Limits.balanceBytes)
+    }
+    private func plan(mebibytes: UInt64) -> AutomaticBalance {
+        let move = ReplicaMove(
+            set: SetID(rawValue: 1), epoch: .none, from: disk(0), to: disk(1),
+            bytes: mebibytes << 20)
+        return .plan([move])
+    }
 
     @Test("The smallest automatic plan follows the capacity of the disks")
     func smallCell() {
-        func balance(_ view: ClusterView, mebibytes: UInt64) -> AutomaticBalance {
-            let set = MovableSet(
-                set: SetID(rawValue: 1), epoch: .none, members: [disk(0)], bytes: mebibytes << 20)
-            return AutomaticBalance(
-                view: view, sets: SetListing([set]), percent: 10, minimum: Limits.balanceBytes)
-        }
         let uneven = cell(used: [70, 0])
-        let move = ReplicaMove(
-            set: SetID(rawValue: 1), epoch: .none, from: disk(0), to: disk(1), bytes: 20 << 20)
-        #expect(balance(uneven, mebibytes: 20) == .plan([move]))
+        #expect(balance(uneven, mebibytes: 20) == plan(mebibytes: 20))
         #expect(balance(uneven, mebibytes: 1) == .tooSmall(bytes: 1 << 20, minimum: 3 << 20))
         #expect(balance(uneven, mebibytes: 70) == .noUsefulMove)
         #expect(balance(cell(used: [70, 60]), mebibytes: 5) == .even)
         #expect(balance(cell(used: [70, 0, 70], broken: [(0, 1)]), mebibytes: 20) == .noUsefulMove)
     }
 
-    @Test("A full disk gives replicas to a disk that is within the threshold")
+    @Test("Replicas move from a full disk to a disk that is within the threshold")
     func fullDisk() {
-        func balance(used: [UInt64]) -> AutomaticBalance {
-            let set = MovableSet(
-                set: SetID(rawValue: 1), epoch: .none, members: [disk(0)], bytes: 6 << 20)
-            return AutomaticBalance(
-                view: cell(used: used), sets: SetListing([set]), percent: 10,
-                minimum: Limits.balanceBytes)
-        }
-        let move = ReplicaMove(
-            set: SetID(rawValue: 1), epoch: .none, from: disk(0), to: disk(1), bytes: 6 << 20)
         // Of 300 MiB: 100 % and 91 %; 94 % and 85 %; 100 % and 96 %.
-        #expect(balance(used: [300, 273]) == .plan([move]))
-        #expect(balance(used: [282, 255]) == .even)
-        #expect(balance(used: [300, 288]) == .even)
+        #expect(balance(cell(used: [300, 273]), mebibytes: 6) == plan(mebibytes: 6))
+        #expect(balance(cell(used: [282, 255]), mebibytes: 6) == .even)
+        #expect(balance(cell(used: [300, 288]), mebibytes: 6) == .even)
     }
 }

@@ -18,11 +18,11 @@ package enum AutomaticBalance: Hashable, Sendable {
     private static let largeDisk: UInt64 = 100 << 30
 
     /// The planner for an automatic plan; `percent` is the threshold. A full disk fails writes and
-    /// blocks encodings, so it gives replicas to every disk that may still take some.
+    /// blocks encodings, so its replicas move to any disk that is clearly emptier.
     package static func planner(for view: ClusterView, percent: UInt8) -> RebalancePlanner {
         RebalancePlanner(
             view: view, threshold: Int(percent) * 10_000,
-            reserveThreshold: Limits.reservePercent * 10_000,
+            fullThreshold: Limits.reservePercent * 10_000,
             allowance: { MovePacer.automaticRate(of: $0) * planSeconds })
     }
 

@@ -44,7 +44,7 @@ package struct RebalancePlanner: Sendable {
 
     private let view: ClusterView
     private let threshold: Int
-    private let reserveThreshold: Int
+    private let fullThreshold: Int
     private var bytesLeft: UInt64
     /// For each disk, the bytes that it may still send or receive.
     private var allowances: [UInt64]
@@ -72,16 +72,15 @@ package struct RebalancePlanner: Sendable {
     package let scoreBefore: Int
 
     /// The plan ends when no two disks differ by more than `threshold` millionths. A lower
-    /// `reserveThreshold` applies if the fuller disk is using the share that is kept free.
-    /// `maxBytes` limits all moves together. A disk that has reached its `allowance` takes part in
-    /// no more.
+    /// `fullThreshold` applies if the source disk is over 95 % full. `maxBytes` limits all moves
+    /// together. A disk that has reached its `allowance` takes part in no more.
     package init(
-        view: ClusterView, threshold: Int, reserveThreshold: Int = .max, maxBytes: UInt64 = .max,
+        view: ClusterView, threshold: Int, fullThreshold: Int = .max, maxBytes: UInt64 = .max,
         allowance: (ClusterView.Disk) -> UInt64 = { _ in .max }
     ) {
         self.view = view
         self.threshold = threshold
-        self.reserveThreshold = min(threshold, reserveThreshold)
+        self.fullThreshold = min(threshold, fullThreshold)
         bytesLeft = maxBytes
         allowances = view.disks.map(allowance)
         let media: [Medium?] = view.separatesMedia ? Medium.allCases : [nil]
@@ -140,7 +139,7 @@ package struct RebalancePlanner: Sendable {
     }
 
     private func threshold(at fullness: Int) -> Int {
-        fullness > (100 - Limits.reservePercent) * 10_000 ? reserveThreshold : threshold
+        fullness > (100 - Limits.reservePercent) * 10_000 ? fullThreshold : threshold
     }
 
     // MARK: Choosing a source
