@@ -327,6 +327,10 @@ package struct Refusal: Error, Hashable, Listed, CustomStringConvertible {
         self.cause = cause
         self.subject = subject
     }
+
+    private static let removal =
+        "remove files; a removed file counts until all clients have released it"
+
     /// What is wrong and what helps, for an operator.
     package var description: String {
         switch cause {
@@ -377,10 +381,9 @@ package struct Refusal: Error, Hashable, Listed, CustomStringConvertible {
             "the volume has its own goal, or its data is still moving: run martlet volume set "
                 + "--goal inherit if it has a goal, and then martlet volume wait"
         case .bytesAboveQuota:
-            "the volume already has \(subject) bytes: choose a larger size, or remove files; a "
-                + "removed file counts until all clients have released it"
+            "the volume already has \(subject) bytes: choose a larger size, or " + Self.removal
         case .filesAboveQuota:
-            "the volume already has \(subject) files: choose a larger number, or remove files"
+            "the volume already has \(subject) files: choose a larger number, or " + Self.removal
         case .unknownSnapshot: "there is no such snapshot (martlet snapshot list)"
         case .snapshotExists: "the volume already has a snapshot with this name"
         case .tooManySnapshots:

@@ -192,8 +192,8 @@ struct HealthText {
                 + "and start with an empty one"
         case .diskLost:
             return
-                "reattach the old disk, or wait: it is forgotten about a minute after its replicas "
-                + "have been rebuilt"
+                "reattach the old disk, or wait: the cell forgets the disk about a minute after "
+                + "its replicas have been rebuilt"
         case .diskWorn:
             return "replace \(disk): martlet chunkserver list shows the progress of the drain"
         case .diskFailed: return nextForFailedDisk(of: server(finding.servers.first))
