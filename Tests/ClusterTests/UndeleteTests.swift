@@ -133,4 +133,29 @@ extension Cell {
                 """)
         }
     }
+
+    @Test("A writer on full disks waits for a removed file that a client still holds")
+    func fullCellWithOrphan() throws {
+        try Cell.with(small + ["--capacity", "256M", "--segment-size", "16MiB"]) { cell in
+            try cell.inVolume(
+                """
+                head -c 16M /dev/urandom > $top/data; mkdir d
+                fails 1 'No space' dd if=/dev/urandom of=d/large bs=1M conv=fsync
+                """)
+            let (data, directory) = (cell.folder + "/data", cell.mount + "/v/d")
+            let held = open(directory + "/large", O_RDONLY | O_CLOEXEC)
+            try #require(held >= 0)
+            let writer: Running
+            do {
+                defer { close(held) }
+                try #require(unlink(directory + "/large") == 0)
+                writer = try Running([
+                    "dd", "if=\(data)", "of=\(directory)/new", "bs=1M", "conv=fsync",
+                ])
+                try throughout(seconds: 1, "the write waits") { writer.isRunning }
+            }
+            #expect(try writer.wait(limit: 120).status == 0)
+            try run(["cmp", data, directory + "/new"])
+        }
+    }
 }

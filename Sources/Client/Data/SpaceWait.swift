@@ -1,6 +1,7 @@
 // Decides whether a write that found a disk full waits for the purge of deleted files (V16).
 
 import Base
+import ClientMetadata
 import ClientSessions
 import Platform
 
@@ -9,12 +10,12 @@ final class SpaceWait: Sendable {
     private typealias Shortage = (start: Instant, last: Instant)
     private static let answerTerm = Interval.milliseconds(500)
 
-    private let answer = Locked((patience: Interval.zero, expiry: Instant.zero))
+    private let answer = Locked((patience: Interval.zero, received: Instant.zero))
     private let shortages = Locked(RecentTable<SetID, Shortage?>(generation: 256))
 
-    /// Whether to repeat a write. The writes of a shortage share one wait, so that they fail
-    /// together if no space comes. This call may wait for the leader.
-    func shouldRetry(in set: SetID, _ masters: MasterSession) -> Bool {
+    /// Whether to repeat a write that was refused before `refused`. The writes of a shortage share
+    /// one wait, so that they fail together if no space comes. This call may wait for the leader.
+    func shouldRetry(in set: SetID, refused: Instant, _ metadata: MetadataClient) -> Bool {
         let now = BootClock.now()
         let start = shortages.withLock { shortages in
             var start = now
@@ -24,19 +25,25 @@ final class SpaceWait: Sendable {
             shortages.set(set, to: (start, now))
             return start
         }
-        return now - start < patience(masters)
+        let (patience, received) = answer.withLock { $0 }
+        let waits = now - start < patience
+        // An answer from before the refusal may predate a removal, so it cannot fail the write.
+        let isValid = now < received + Self.answerTerm && (waits || received >= refused)
+        return isValid ? waits : now - start < askLeader(metadata)
     }
 
     /// A repeated write has succeeded.
     func end(in set: SetID) { shortages.withLock { $0.set(set, to: nil) } }
 
     /// Without a reply, the last answer stands. A leader of an older release gives none.
-    private func patience(_ masters: MasterSession) -> Interval {
-        var (patience, expiry) = answer.withLock { $0 }
-        guard BootClock.now() >= expiry else { return patience }
-        patience = (try? masters.ask(.spaceWait(), Deadline(Limits.requestTimeout))) ?? patience
-        expiry = BootClock.now() + Self.answerTerm
-        answer.withLock { $0 = (patience, expiry) }
-        return patience
+    private func askLeader(_ metadata: MetadataClient) -> Interval {
+        let deadline = Deadline(Limits.requestTimeout)
+        // The leader must know the removals in the journal. The journal reports its own errors.
+        try? metadata.commitJournal(.all, deadline)
+        let reply = try? metadata.masters.ask(.spaceWait(), deadline)
+        return answer.withLock { answer in
+            answer = (reply ?? answer.patience, BootClock.now())
+            return answer.patience
+        }
     }
 }

@@ -404,13 +404,14 @@ package final class WriteQueues: Sendable {
         }
     }
     private func retry(_ requests: [Request]) {
+        let start = BootClock.now()
         let moved = Set(requests.filter(\.needsRoute).map(\.key.set)).sorted()
         // If the leader does not reply, the old location is tried again.
         if !moved.isEmpty { try? routes.refresh(moved, Deadline(Limits.requestTimeout)) }
         let deadline = Deadline(Limits.requestTimeout)
         for request in requests {
             if request.needsSpace,
-                !space.shouldRetry(in: request.key.set, masters)
+                !space.shouldRetry(in: request.key.set, refused: start, metadata)
             {
                 finish(request, .failed(.noSpace))
                 continue

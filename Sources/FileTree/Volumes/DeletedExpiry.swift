@@ -1,6 +1,6 @@
 // Purging deleted files: on request, after their time, or early if they exceed a limit (V16).
 
-import Base
+package import Base
 
 extension FileTree {
     mutating func purge(_ key: DeletedKey) {
@@ -81,6 +81,19 @@ extension FileTree {
     }
 
     // MARK: Shortages of the cell
+
+    /// Whether deleted files will hold enough space for a purge once clients release the orphans
+    /// that have changed since a time.
+    package func hasDeletedOrphans(since time: Timestamp) -> Bool {
+        let held = volumes.ledger.orphans(limit: Limits.sessions) { _ in true }
+        let bytes = held.reduce(0 as UInt64) { sum, inode in
+            guard let slot = inodes.find(inode), inodes[slot].changed >= time,
+                deleted.row(of: inode) != nil
+            else { return sum }
+            return sum + min(inodes[slot].usage.bytes, PurgeOrder.largeSize)
+        }
+        return bytes >= PurgeOrder.largeSize
+    }
 
     /// An early purge in the volume that keeps the most of what the cell lacks.
     struct Relief {

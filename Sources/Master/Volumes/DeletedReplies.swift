@@ -18,15 +18,19 @@ extension DeletedQuery {
     }
 }
 
-extension DeletedTable {
+extension FileTree {
     /// The time that disks need to free the space of purged chunks.
     private static let freeingTime = Interval.seconds(20)
     /// The seconds that a writer waits for the leader to learn of a full disk, and for a purge.
     private static let waits: (report: UInt32, purge: UInt32) = (10, 120)
 
     /// How many seconds a client should retry a write that failed on a full disk (V16).
-    func spaceWait(at time: Timestamp) -> UInt32 {
-        if lastReclaim > .zero, time - lastReclaim < Self.freeingTime { return Self.waits.purge }
-        return holdsSpace ? Self.waits.report : 0
+    func spaceWait(at time: Timestamp, isNearlyFull: () -> Bool) -> UInt32 {
+        let hasPurged = deleted.lastReclaim > .zero && time - deleted.lastReclaim < Self.freeingTime
+        if hasPurged || deleted.holdsSpace && isNearlyFull() { return Self.waits.purge }
+        if hasDeletedOrphans(since: time + Limits.orphanTime * -1) {
+            return UInt32(Limits.orphanTime.wholeSeconds) + Self.waits.report
+        }
+        return deleted.holdsSpace ? Self.waits.report : 0
     }
 }

@@ -85,7 +85,6 @@ struct VolumeReport {
             guard metadata.format >= Feature.deletedOrigins.format else { throw .notSupported }
             return try query.reply(
                 from: metadata.deletedFiles(in: scope, for: session), at: date)
-        case .spaceWait: return .spaceWait(seconds: tree.deleted.spaceWait(at: date))
         case .shortfalls(let first):
             let page = tree.goalShortfalls(from: first, cellGoal: context.goal) {
                 [cluster = metadata.cluster] in cluster.setClass(of: $0).goal

@@ -39,6 +39,11 @@ struct VolumeScheduler: Sendable {
         case .storage(let volumes):
             let replies = StorageReplies(jobs: jobs, supervisor: supervisor, context: context)
             return .volume(.storage(replies.report(on: volumes, for: key)))
+        case .spaceWait:
+            let seconds = context.metadata.tree.spaceWait(at: context.date) {
+                [cluster = supervisor.cluster] in cluster.isNearlyFull(context)
+            }
+            return .volume(.spaceWait(seconds: seconds))
         case .undecodable(let first):
             let page = context.metadata.tree.codedFiles(from: first) {
                 [groups = supervisor.groups] in
