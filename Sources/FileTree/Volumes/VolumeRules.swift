@@ -44,9 +44,9 @@ extension FileTree {
         return true
     }
 
-    /// Whether the leader will park the next attempt at a change that exceeds a quota (V8). It may
-    /// have proposed this attempt before it applied the changes that took the room. Only the leader
-    /// knows which nameless files are open, so all of them count here.
+    /// Whether a change that exceeds a quota will fit once recent orphans are released (V8). The
+    /// leader's own check misses concurrent changes that it has not yet applied. Only the leader
+    /// knows which nameless files are open, so this check treats all nameless files as open.
     private func awaitsOrphans(_ change: Change) -> Bool {
         let since = context.time + Limits.orphanTime * -1
         return context.format >= Feature.quotaRetries.format

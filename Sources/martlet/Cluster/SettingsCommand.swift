@@ -22,7 +22,7 @@ struct SettingsCommand: ParsableCommand {
             repair-delay TIME: how long a set waits for a chunk server that is down before it gets \
             a new replica (default: one minute).
             balance PERCENT|off: the cell slowly moves replicas when disk usage differs by more \
-            than this. For a disk that is over 95 % full, the limit is at most 5.
+            than this. For a disk that is over 95 % full, the limit is at most 5 percentage points.
             """)
 
     @Argument(help: "goal, trash-hours, journal, repair-delay or balance.")
