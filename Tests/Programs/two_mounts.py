@@ -379,4 +379,6 @@ def access_lists_and_set_gid():
             extra_groups=[],
             check=True,
         )
+        assert os.stat(a + "/d").st_mode & 0o2000 == bit, entry
+        pass_ticks()
         assert os.stat(b + "/d").st_mode & 0o2000 == bit, entry
