@@ -350,7 +350,7 @@ extension MasterSession {
         let start = BootClock.now()
         func logWait(_ master: MasterTarget, _ reason: String) {
             waits.note(
-                request.isDump ? "the dump" : RequestNames.all[RequestNames.number(of: frame)],
+                request.plainName ?? RequestNames.all[RequestNames.number(of: frame)],
                 since: start, for: "master \(master.address.logText)", reason)
         }
         while true {
@@ -590,8 +590,19 @@ extension Refused.Reason {
 }
 
 extension MetadataRequest {
-    fileprivate var isDump: Bool {
+    private var isDump: Bool {
         if case .query(.admin(.checkpoint)) = body { true } else { false }
+    }
+
+    /// The name for a log line, where the name in `RequestNames` would mean nothing to a user.
+    fileprivate var plainName: String? {
+        guard case .change(.volume(let change)) = body else { return isDump ? "the dump" : nil }
+        return switch change {
+        case .acquire, .thaw, .overlay: "a write"
+        case .clone, .cloneContent: "a copy"
+        case .undelete, .restoreDeleted: "a restore"
+        default: "a change of the volume"
+        }
     }
 
     /// Why the leader may keep answering this request with `retry`.
@@ -602,6 +613,7 @@ extension MetadataRequest {
                 + "of its quota, also with removed files (see `martlet volume list`)"
         }
         return "another client holds the file or directory (see `martlet client list`), "
+            + "a removed file still counts against the quota (see `martlet volume list`), "
             + "or no replica set accepts data (see `martlet health`)"
     }
 }
