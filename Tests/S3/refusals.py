@@ -243,6 +243,8 @@ def lenient(stage):
         "x-amz-website-redirect-location": "/b",
     }
     assert b"--lenient" in stage.s3("PUT", bucket / "a", headers=headers).body
+    public = {"x-amz-acl": "public-read"}
+    assert b"bucket policy" in stage.s3("PUT", bucket / "a", headers=public).body
     with stage.gateway("--lenient") as gateway:
         s3 = Client(gateway.port, stage.key)
         s3("PUT", bucket / "/a", b"content", headers=headers).ok()

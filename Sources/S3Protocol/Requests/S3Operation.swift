@@ -141,7 +141,9 @@ package enum S3Operation: String, Sendable, CaseIterable {
                 throw S3Error(
                     .notImplemented,
                     "The value \(header.value.prefix(32)) of \(header.name) would have no effect. "
-                        + "Omit it, or start the gateway with --lenient, which ignores it.")
+                        + "Omit it, or start the gateway with --lenient, which ignores it."
+                        + (header.name == "x-amz-acl"
+                            ? " To make objects public, set a bucket policy." : ""))
             }
         }
     }
