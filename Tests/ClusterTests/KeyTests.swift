@@ -53,8 +53,8 @@ extension Cell {
             try cell.script(
                 """
                 exec 9<\(Cell.program)
-                denied "get a client key" alice /proc/self/fd/9 ls / --key \(key) \\
-                    --cell \(cell.address(of: "master-1") ?? "")
+                denied "owner, root, or get a client key" alice /proc/self/fd/9 ls / \\
+                    --key \(key) --cell \(cell.address(of: "master-1") ?? "")
                 test "$(ls team | xargs)" = "closed hers open"
                 for file in closed hers; do
                     denied "Permission denied" cat team/$file

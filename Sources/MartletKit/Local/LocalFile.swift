@@ -116,6 +116,20 @@ package enum LocalFile {
 
     package static func status(_ path: String) -> stat? { status(path.pathBytes) }
 
+    /// The name of the file's owner, or the user ID if it has none.
+    package static func ownerName(of path: String) -> String? {
+        guard let user = status(path)?.st_uid else { return nil }
+        return withUnsafeTemporaryAllocation(of: CChar.self, capacity: 4_096) { buffer in
+            var entry = passwd()
+            var found: UnsafeMutablePointer<passwd>?
+            guard let start = buffer.baseAddress,
+                getpwuid_r(user, &entry, start, buffer.count, &found) == 0, found != nil,
+                let name = entry.pw_name
+            else { return "user \(user)" }
+            return String(cString: name)
+        }
+    }
+
     /// The attributes; nil if the object does not exist or is not accessible.
     package static func status(_ path: [UInt8], followLast: Bool = true) -> stat? {
         var status = stat()

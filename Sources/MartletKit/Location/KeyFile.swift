@@ -40,6 +40,7 @@ package struct KeyFile: Sendable {
             try self.init(try TextFile(reading: path, as: Self.kind), from: path)
         } catch var error where error.errno == EACCES {
             error.message += "; run as the key file's owner"
+            if let owner = LocalFile.ownerName(of: path) { error.message += ", \(owner)" }
             if forClient {
                 error.message += ", or get a client key for this user (martlet key new)"
             }
