@@ -26,6 +26,13 @@ func serverDown() throws {
     #expect(metric("SERVER_DOWN", report) == 1 && metric("UNKNOWN", report) == 0)
 }
 
+@Test("If too few servers accept data, the remedy begins with those that are down")
+func tooFewPlaces() throws {
+    let report = try HealthReport(SampleCell(down: [3, 4]).overview, OlderLeader())
+    #expect(report.text.contains("start server-3, server-4; otherwise add a chunk server"))
+    #expect(metric("TOO_FEW_PLACES", report) == 1 && !report.text.contains("undrain"))
+}
+
 @Test("An unavailable set does not count as full redundancy")
 func unavailableSet() throws {
     let report = try HealthReport(SampleCell(down: [1, 2, 3]).overview, OlderLeader())

@@ -174,8 +174,7 @@ struct HealthText {
         case .setNotServing:
             let way = self.set(finding.sets.first).flatMap { LossPlan.advice(for: $0, overview) }
             return way ?? "martlet explain \(set)"
-        case .noPlace, .tooFewPlaces, .diskFull:
-            return "add a chunk server, or run martlet chunkserver undrain NAME"
+        case .noPlace, .tooFewPlaces, .diskFull: return nextForShortage(finding.code)
         case .writesFail:
             return "remove files; martlet trash empty; add a chunk server, then run martlet "
                 + "rebalance plan"
@@ -304,6 +303,15 @@ struct HealthText {
     }
 
     /// Suggests `remove` only for a server that no set needs.
+    /// The remedy if too few disks accept new data.
+    private func nextForShortage(_ code: HealthFinding.Code) -> String {
+        let down = overview.status.servers.filter { !$0.isUp }.map(\.name)
+        let undrain =
+            overview.operations.draining.isEmpty ? "" : ", or run martlet chunkserver undrain NAME"
+        let add = "add a chunk server" + undrain
+        return code == .diskFull || down.isEmpty ? add : "start \(abridged(down)); otherwise \(add)"
+    }
+
     private func nextForDown(_ servers: [ServerID]) -> String {
         let start = "start the server: " + Self.startCommand("chunkserver")
         let free = servers.compactMap { server($0) }.first {
