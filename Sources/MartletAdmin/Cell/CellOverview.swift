@@ -240,9 +240,7 @@ package struct CellOverview: Sendable {
 extension ServerStatus {
     /// The sum of a value over its disks.
     func total(_ value: (DiskReport) -> UInt64) -> UInt64 { disks.reduce(0) { $0 + value($1) } }
-}
 
-extension ServerStatus {
     /// A process with several disks names them NAME/1, NAME/2 and so on.
     fileprivate var processName: String {
         name.lastIndex(of: "/").map { String(name[..<$0]) } ?? name

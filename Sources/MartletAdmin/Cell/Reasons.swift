@@ -18,7 +18,7 @@ extension CellOverview {
             "the missing disk to return (\(seconds) s of the repair delay left)"
         case .unseen(let disk):
             "\(name(of: disk)), which has a replica that the masters do not know"
-        case .place(let disk): text(disk)
+        case .place(let disk): "its target disk: " + text(disk)
         case .noPlace(let disks) where disks.isEmpty: "another disk: the cell has no spare one"
         case .noPlace(let disks): "a suitable disk: " + disks.map(text).joined(separator: ", ")
         }

@@ -26,6 +26,8 @@ package struct PlanFile {
     /// Whether the disks are still uneven after these moves, which move each set at most once.
     /// False for a plan from a file, because a file runs exactly the moves that it lists.
     private(set) var leavesImbalance = false
+    /// Why a new plan has no moves.
+    private var reasonIfEmpty = ""
 
     package var isEmpty: Bool { entries.isEmpty }
     /// Whether the plan has the most moves that a plan can have, so that more may be needed.
@@ -154,6 +156,10 @@ extension PlanFile: JSONConvertible {
         }
         var plan = PlanFile(cell: overview.status.cell, scoreBefore: before, entries: entries)
         plan.leavesImbalance = !planner.isEven
+        if plan.isEmpty {
+            plan.reasonIfEmpty = overview.whyNothingMoves(
+                evenWithin: planner.isEven ? threshold : nil)
+        }
         return plan
     }
     private static func percent(_ millionths: Int) -> Double { Double(millionths) / 10_000 }
@@ -164,7 +170,8 @@ extension PlanFile: JSONConvertible {
             if let plan = overview?.operations.rebalance, plan.state.isOpen {
                 return "nothing to move until plan \(plan.id) ends: see martlet rebalance status"
             }
-            return "nothing to move: unevenness \(Amounts.decimal(scoreBefore, places: 2)) %"
+            return "nothing to move: unevenness \(Amounts.decimal(scoreBefore, places: 2)) %; "
+                + reasonIfEmpty
         }
         var rows = [["SET", "FROM", "TO", "BYTES", "SCORE", "REASON"]]
         for entry in entries {

@@ -118,7 +118,9 @@ package struct RebalanceReport: PlainReport {
             + "done, \(plan.count(.skipped) - abandoned) redirected or unnecessary, "
             + "\(abandoned) abandoned"
             + (rate == 0 ? "" : ", at most \(Amounts.human(rate))/s")
-        return rows.count == 1 || !plan.state.isOpen ? head : head + "\n\n" + table(rows)
+        guard plan.state.isOpen else { return head }
+        if rows.count > 1 { return head + "\n\n" + table(rows) }
+        return plan.state == .paused ? head : head + "; the leader is looking for further moves"
     }
 
     package var json: JSON {
@@ -204,6 +206,22 @@ extension CellOverview {
         return nil
     }
 
+    /// Why a planner found no move. `threshold` is nil if the disks differ by more than it.
+    func whyNothingMoves(evenWithin threshold: Double?) -> String {
+        let cause =
+            threshold.map {
+                "the usage of the disks differs by at most \(Amounts.decimal($0, places: 1)) "
+                    + "percentage points"
+            }
+            ?? "every possible move is too large, would put two replicas in one failure domain, "
+            + "or needs a broken link"
+        let view = view
+        let full = view.disks.map(\.id).filter { view.obstacle($0) == .isFull }
+        guard !full.isEmpty else { return cause }
+        return cause + "; to free space on \(abridged(full.map { name(of: $0) })), remove files "
+            + "or add a chunk server"
+    }
+
     /// Why automatic balancing does or does not start a plan.
     fileprivate var balancing: String {
         if let obstacleToBalancing { return obstacleToBalancing }
@@ -214,10 +232,8 @@ extension CellOverview {
         switch AutomaticBalance(
             view: view, sets: movableSets, percent: percent, minimum: Limits.balanceBytes)
         {
-        case .even: return "idle; usable disks differ by at most \(percent) % of their capacity"
-        case .noUsefulMove:
-            return "idle; every possible move is too large, would put two replicas in one "
-                + "failure domain, or needs a broken link"
+        case .even: return "idle; " + whyNothingMoves(evenWithin: Double(percent))
+        case .noUsefulMove: return "idle; " + whyNothingMoves(evenWithin: nil)
         case .tooSmall(let bytes, let minimum):
             return "idle; the useful moves total \(Amounts.human(bytes)), below the minimum of "
                 + "\(Amounts.human(minimum)) (martlet rebalance apply makes them anyway)"
