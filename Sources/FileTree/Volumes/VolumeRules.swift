@@ -48,9 +48,8 @@ extension FileTree {
     /// leader's own check misses concurrent changes that it has not yet applied. Only the leader
     /// knows which nameless files are open, so this check treats all nameless files as open.
     private func awaitsOrphans(_ change: Change) -> Bool {
-        let since = context.time + Limits.orphanTime * -1
-        return context.format >= Feature.quotaRetries.format
-            && fits(change, withoutOrphansSince: since) { _ in true }
+        context.format >= Feature.quotaRetries.format
+            && fits(change, withoutOrphansSince: context.time.orphanHorizon) { _ in true }
     }
 
     /// The layer worker thaws files and allocates chunks in mirrors too.
@@ -292,4 +291,9 @@ extension VolumeChange {
         default: return nil
         }
     }
+}
+
+extension Timestamp {
+    /// A client may still hold an orphan that has changed since then, without having it open (K13).
+    package var orphanHorizon: Timestamp { self + Limits.orphanTime * -1 }
 }

@@ -12,8 +12,8 @@ extension DeletedQuery {
             return .deletedEntries(page.entries, next: page.next)
         case .delegations(let path): return .inodes(files.delegations(at: path), next: nil)
         case .probe(let directory, let names):
-            let since = time + Limits.orphanTime * -1
-            return .probe(try files.probe(directory, names: names, orphansSince: since))
+            return .probe(
+                try files.probe(directory, names: names, orphansSince: time.orphanHorizon))
         }
     }
 }
@@ -28,7 +28,7 @@ extension FileTree {
     func spaceWait(at time: Timestamp, isNearlyFull: () -> Bool) -> UInt32 {
         let hasPurged = deleted.lastReclaim > .zero && time - deleted.lastReclaim < Self.freeingTime
         if hasPurged || deleted.holdsSpace && isNearlyFull() { return Self.waits.purge }
-        if hasDeletedOrphans(since: time + Limits.orphanTime * -1) {
+        if hasDeletedOrphans(since: time.orphanHorizon) {
             return UInt32(Limits.orphanTime.wholeSeconds) + Self.waits.report
         }
         return deleted.holdsSpace ? Self.waits.report : 0

@@ -119,7 +119,7 @@ struct VolumeScheduler: Sendable {
             barriers.recallAllowances(in: volume, context.metadata.tree)
             return .park(.allowances(volume))
         case .exceeds:
-            let since = context.date + Limits.orphanTime * -1
+            let since = context.date.orphanHorizon
             return context.metadata.tree.fits(
                 queued.change, withoutOrphansSince: since, isOpen: files.isOpen)
                 ? .park(.orphans) : nil
