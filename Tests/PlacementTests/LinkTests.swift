@@ -1,4 +1,4 @@
-// Placement with broken links, surplus replicas, and balancing of small cells.
+// Placement with broken links and surplus replicas.
 
 import Base
 import Placement
@@ -7,31 +7,10 @@ import Testing
 private func disk(_ number: Int) -> DiskID { DiskID(rawValue: UInt64(number)) }
 private func server(_ number: Int) -> ServerID { ServerID(rawValue: UInt64(number)) }
 
-/// One server with a 300 MiB disk per element of `used` (in MiB). A set's first member is primary.
-private func cell(
-    used: [UInt64], hosts: [String]? = nil, sets: [[Int]] = [], broken: [(Int, Int)] = []
-) -> ClusterView {
-    var view = ClusterView(
-        servers: used.indices.map {
-            ClusterView.Server(id: server($0), host: hosts?[$0] ?? "h\($0)", rack: "", isUp: true)
-        },
-        disks: used.indices.map {
-            ClusterView.Disk(
-                id: disk($0), server: server($0), capacity: 300 << 20, used: used[$0] << 20)
-        },
-        sets: sets.indices.map {
-            ClusterView.OpenSet(
-                set: SetID(rawValue: UInt64($0)), members: sets[$0].map(disk),
-                primary: disk(sets[$0][0]), stored: 0, recentBytes: 0)
-        })
-    view.links = LinkMap(broken: broken.map { (server($0.0), server($0.1)) })
-    return view
-}
-
 @Suite struct LinkTests {
     @Test("New sets avoid a broken pair, or put the primary between them", arguments: [3, 4])
     func members(servers: Int) throws {
-        let view = cell(used: Array(repeating: 0, count: servers), broken: [(0, 1)])
+        let view = smallCell(used: Array(repeating: 0, count: servers), broken: [(0, 1)])
         var random = SeededRandom(seed: 1)
         for _ in 0..<100 {
             let drawn = PlacementPolicy.chooseMembers(goal: 3, in: view, random: &random)
@@ -44,7 +23,7 @@ private func cell(
 
     @Test("New chunks avoid unreachable primaries while another set exists")
     func primaries() {
-        let view = cell(used: [0, 0], sets: Array(repeating: [0, 1], count: 30) + [[1, 0]])
+        let view = smallCell(used: [0, 0], sets: Array(repeating: [0, 1], count: 30) + [[1, 0]])
         var random = SeededRandom(seed: 1)
         for _ in 0..<50 {
             let choice = PlacementPolicy.chooseSet(
@@ -58,14 +37,14 @@ private func cell(
 
     @Test("The explanation names the member that a disk cannot reach")
     func explanation() {
-        let view = cell(used: [0, 0, 0], broken: [(1, 0)])
+        let view = smallCell(used: [0, 0, 0], broken: [(1, 0)])
         let others = PlaceExplanation(members: [disk(0)], goal: 2, in: view).others
         #expect(others.map(\.absence) == [.disconnected(from: disk(0)), .candidate])
     }
 
     @Test("Raising and lowering the goal keep replicas on different hosts")
     func separation() {
-        let view = cell(used: [0, 0, 200], hosts: ["a", "a", "b"])
+        let view = smallCell(used: [0, 0, 200], hosts: ["a", "a", "b"])
         var random = SeededRandom(seed: 1)
         let surplus = PlacementPolicy.chooseSurplus(
             of: [0, 1, 2].map(disk), primary: disk(0), in: view, random: &random)
@@ -78,7 +57,7 @@ private func cell(
 
     @Test("An empty fourth server gets a replica of three new chunks in four")
     func share() {
-        let view = cell(used: [70, 70, 70, 0], sets: [[0, 1, 2], [3, 0, 1]])
+        let view = smallCell(used: [70, 70, 70, 0], sets: [[0, 1, 2], [3, 0, 1]])
         var random = SeededRandom(seed: 1)
         let count = (0..<1_000).count { _ in
             PlacementPolicy.chooseSet(for: 3, in: view, random: &random)?.set.rawValue == 1
@@ -90,7 +69,9 @@ private func cell(
     func fillingEarly() {
         func chosen(used: [UInt64], sets: [[Int]]) -> Int {
             var random = SeededRandom(seed: 1)
-            let (view, goal) = (cell(used: used, sets: sets), Redundancy(members: sets[0].count))
+            let (view, goal) = (
+                smallCell(used: used, sets: sets), Redundancy(members: sets[0].count)
+            )
             return (0..<1_000).count { _ in
                 PlacementPolicy.chooseSet(for: goal, in: view, random: &random)?.set.rawValue == 0
             }
@@ -98,38 +79,5 @@ private func cell(
         #expect(chosen(used: [250, 100, 180, 120], sets: [[0], [1], [2], [3]]) == 0)
         #expect(chosen(used: [250, 250, 250, 250], sets: [[0], [1], [2], [3]]) > 200)
         #expect(chosen(used: [250, 100], sets: [[0, 1]]) == 1_000)
-    }
-}
-
-@Suite struct AutomaticBalanceTests {
-    private func balance(_ view: ClusterView, mebibytes: UInt64) -> AutomaticBalance {
-        let set = MovableSet(
-            set: SetID(rawValue: 1), epoch: .none, members: [disk(0)], bytes: mebibytes << 20)
-        return AutomaticBalance(
-            view: view, sets: SetListing([set]), percent: 10, minimum: Limits.balanceBytes)
-    }
-    private func plan(mebibytes: UInt64) -> AutomaticBalance {
-        let move = ReplicaMove(
-            set: SetID(rawValue: 1), epoch: .none, from: disk(0), to: disk(1),
-            bytes: mebibytes << 20)
-        return .plan([move])
-    }
-
-    @Test("The smallest automatic plan follows the capacity of the disks")
-    func smallCell() {
-        let uneven = cell(used: [70, 0])
-        #expect(balance(uneven, mebibytes: 20) == plan(mebibytes: 20))
-        #expect(balance(uneven, mebibytes: 1) == .tooSmall(bytes: 1 << 20, minimum: 3 << 20))
-        #expect(balance(uneven, mebibytes: 70) == .noUsefulMove)
-        #expect(balance(cell(used: [70, 60]), mebibytes: 5) == .even)
-        #expect(balance(cell(used: [70, 0, 70], broken: [(0, 1)]), mebibytes: 20) == .noUsefulMove)
-    }
-
-    @Test("Replicas move from a full disk to a disk that is within the threshold")
-    func fullDisk() {
-        // Of 300 MiB: 100 % and 91 %; 94 % and 85 %; 100 % and 96 %.
-        #expect(balance(cell(used: [300, 273]), mebibytes: 6) == plan(mebibytes: 6))
-        #expect(balance(cell(used: [282, 255]), mebibytes: 6) == .even)
-        #expect(balance(cell(used: [300, 288]), mebibytes: 6) == .even)
     }
 }
