@@ -156,8 +156,22 @@ import Testing
             try eventually("health names the omitted disk") {
                 try cell.attempt(["health"]).output.contains("add --disk \(own)/disk,")
             }
+            // A second server in that directory, and a start without the disks, change nothing.
+            try writeFile(own + "/mount-points", Array("/mnt/elsewhere\n".utf8))
+            try run(["mv", own + "/disk", own + "/disk-1"])
+            let bare = [
+                "chunkserver", "serve", "--dir", own, "--key", cell.path + "/cell.key",
+                "--listen", cell.address(of: "chunkserver-1") ?? "",
+                "--masters", "1=" + (cell.address(of: "master-1") ?? ""),
+            ]
+            let second = try cell.start(bare).wait(limit: 20)
+            #expect(second.status == 1 && second.errors.contains("give each its own --dir"))
             server.signal(SIGTERM)
             _ = try server.wait(limit: 20)
+            let diskless = try cell.start(bare).wait(limit: 20)
+            #expect(diskless.status == 8 && diskless.errors.contains("disks on /mnt/elsewhere,"))
+            #expect(!names(in: own).contains("disk"))
+            #expect(readText(own + "/mount-points") == "/mnt/elsewhere\n")
         }
     }
 

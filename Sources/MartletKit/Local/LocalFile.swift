@@ -108,6 +108,17 @@ package enum LocalFile {
         return mask
     }()
 
+    /// Locks a directory until the process ends. Returns false if another process holds the lock.
+    package static func lock(directory path: String) throws(MartletError) -> Bool {
+        let directory = path.withPath { open($0, O_RDONLY | O_DIRECTORY | O_CLOEXEC) }
+        guard directory >= 0 else { throw MartletError(errno: errno, path) }
+        if flock(directory, LOCK_EX | LOCK_NB) == 0 { return true }
+        let code = errno
+        close(directory)
+        guard code == EWOULDBLOCK else { throw MartletError(errno: code, path) }
+        return false
+    }
+
     package static func isDirectory(_ path: String) -> Bool {
         status(path).map { $0.st_mode & S_IFMT == S_IFDIR } ?? false
     }

@@ -20,9 +20,7 @@ extension CellFolder {
 
     /// Keeps a second `up` or `down` of the same folder waiting out; lasts until the process ends.
     func lock() throws(MartletError) {
-        let directory = open(path, O_RDONLY | O_DIRECTORY | O_CLOEXEC)
-        guard directory >= 0 else { throw MartletError(errno: errno, path) }
-        guard flock(directory, LOCK_EX | LOCK_NB) == 0 else {
+        guard try LocalFile.lock(directory: path) else {
             throw MartletError(
                 .failed, "\(path): another command is changing this cell; repeat this one later")
         }

@@ -141,7 +141,11 @@ struct ChunkServerServe: ParsableCommand {
     )
         throws(MartletError) -> ServerDisks
     {
+        try ServerDisks.lock(server.dir, logger)
         let (known, mounts) = (try ServerDisks.identity(in: server.dir), server.mounts)
+        if disk.isEmpty, let refusal = mounts.refusal(toCreateDefault: defaultPath) {
+            throw refusal
+        }
         let homes = paths.enumerated().map { position, path in
             (path, DiskHome(at: ServeOptions.address(address, ofDisk: position), in: target))
         }

@@ -81,7 +81,7 @@ final class DiskLoops: Sendable {
             return (server, states.count == count && states.allSatisfy(\.isFailed))
         }
         if isLast {
-            logger.critical("all disks have failed: exiting")
+            logger.critical("all disks have stopped, for the reasons above: exiting")
             exit(isRemoved ? staysDown : ExitStatus.failed.rawValue)
         }
         if let server { NamedThread.detach("disk-stop") { server.stop() } }

@@ -48,6 +48,17 @@ struct ExpectedMounts {
         return nil
     }
 
+    /// The reason not to create the default disk of a server that was started without `--disk`.
+    func refusal(toCreateDefault path: String) -> MartletError? {
+        let real = Self.resolved(path)
+        let others = recorded.filter { !Self.encloses($0, real) }
+        guard !others.isEmpty, !LocalFile.exists(path) else { return nil }
+        return MartletError(
+            .notFound,
+            "this server has disks on \(others.joined(separator: ", ")), but no --disk names them. "
+                + "Add their options; to start with an empty disk instead, create \(path)")
+    }
+
     /// Records the mount points of the disks, and keeps those of disks that are absent.
     func remember(_ paths: [String], _ logger: Logger) {
         let paths = paths.map(Self.resolved)

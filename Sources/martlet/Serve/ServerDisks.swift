@@ -6,6 +6,8 @@
 //  3. A disk keeps its number. One from another server gets a free number, and keeps its data.
 
 import Base
+import Glibc
+import Logging
 import MartletKit
 import Store
 
@@ -101,6 +103,19 @@ struct ServerDisks {
         }
     }
 
+    /// Keeps other chunk servers out of a server's directory until the process ends. They would
+    /// take its identity, and replace its record of mount points.
+    static func lock(_ folder: String, _ logger: Logger) throws(MartletError) {
+        do {
+            guard try !LocalFile.lock(directory: folder) else { return }
+        } catch {
+            // Each disk has its own lock, so the server can run without this one.
+            return logger.warning("cannot lock the server's directory: \(error)")
+        }
+        throw MartletError(
+            .failed, "\(folder) is in use by a running chunk server: give each its own --dir")
+    }
+
     /// The identity in a server's directory; nil if no server has started there.
     static func identity(in folder: String) throws(MartletError) -> ServerID? {
         let path = "\(folder)/\(identityFile)"
@@ -118,7 +133,12 @@ struct ServerDisks {
     /// Stores the identity, before any peer learns of it (S8).
     func keepIdentity(in folder: String) throws(MartletError) {
         let digits = String(server.rawValue, radix: 16)
-        try LocalFile.write(Array("\(digits)\n".utf8), to: "\(folder)/\(Self.identityFile)")
+        do {
+            try LocalFile.write(Array("\(digits)\n".utf8), to: "\(folder)/\(Self.identityFile)")
+        } catch var error where error.errno == EACCES {
+            error.message += "; give \(folder) to the server's user with chown"
+            throw error
+        }
         try LocalFile.syncDirectory(folder.directoryPart)
     }
 }
