@@ -152,7 +152,8 @@ struct Daemon: Sendable {
 func spawn(_ arguments: [String], output: String, inNewSession: Bool = true) throws(MartletError)
     -> ProcessIdentity
 {
-    let pid = try spawn(arguments, inNewSession: inNewSession) { actions in
+    let what = "starting martlet with the log file \(output)"
+    let pid = try spawn(arguments, inNewSession: inNewSession, what) { actions in
         posix_spawn_file_actions_addopen(
             &actions, 1, output, O_WRONLY | O_CREAT | O_APPEND, 0o644)
         posix_spawn_file_actions_adddup2(&actions, 1, 2)
@@ -166,7 +167,7 @@ func spawn(_ arguments: [String], output: String, inNewSession: Bool = true) thr
 
 /// Starts this program again, detached; `connect` says where standard output and error go.
 func spawn(
-    _ arguments: [String], inNewSession: Bool = true,
+    _ arguments: [String], inNewSession: Bool = true, _ what: String = "starting martlet",
     _ connect: (inout posix_spawn_file_actions_t) -> Void
 ) throws(MartletError) -> pid_t {
     keepFilesFromChildren()
@@ -197,7 +198,7 @@ func spawn(
     defer { for pointer in pointers { free(pointer) } }
     var pid: pid_t = 0
     let result = posix_spawn(&pid, ownProgram(), &actions, &attributes, &pointers, environ)
-    guard result == 0 else { throw MartletError(errno: result, "starting martlet") }
+    guard result == 0 else { throw MartletError(errno: result, what) }
     return pid
 }
 
