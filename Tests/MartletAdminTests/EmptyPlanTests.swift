@@ -10,6 +10,6 @@ func emptyPlan() {
     }
     #expect(text(SampleCell()).hasSuffix("differs by at most 5.0 percentage points"))
     #expect(text(SampleCell(), threshold: 0).contains("every possible move is too large"))
-    let full = text(SampleCell(otherBytes: 1 << 40))
+    let full = text(SampleCell(full: [1, 2, 3, 4]))
     #expect(full.contains("to free space on server-1, server-2, server-3, server-4, remove files"))
 }

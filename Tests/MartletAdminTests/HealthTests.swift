@@ -33,6 +33,15 @@ func tooFewPlaces() throws {
     #expect(metric("TOO_FEW_PLACES", report) == 1 && !report.text.contains("undrain"))
 }
 
+@Test("The remedy for a full disk is a rebalance only if other disks are emptier")
+func fullDisks() throws {
+    func text(_ full: Set<UInt64>) throws -> String {
+        try HealthReport(SampleCell(full: full).overview, OlderLeader()).text
+    }
+    #expect(try text([4]).contains("next: martlet rebalance apply uses the emptier disks"))
+    #expect(try !text([1, 2, 3, 4]).contains("rebalance apply"))
+}
+
 @Test("An unavailable set does not count as full redundancy")
 func unavailableSet() throws {
     let report = try HealthReport(SampleCell(down: [1, 2, 3]).overview, OlderLeader())

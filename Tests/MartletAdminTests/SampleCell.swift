@@ -11,8 +11,8 @@ struct SampleCell {
     var task: TaskStatus?
     var facts = CellFacts()
     var serverCount: UInt64 = 4
-    /// The bytes that every disk uses beside the set's replica.
-    var otherBytes: UInt64 = 0
+    /// The servers whose disks are full.
+    var full: Set<UInt64> = []
     /// Servers that have the name and the address of another one.
     var places: [UInt64: UInt64] = [:]
 
@@ -29,8 +29,8 @@ struct SampleCell {
         let stored: UInt64 = members.contains(number) ? 1 << 30 : 0
         let disk = DiskReport(
             disk: DiskID(rawValue: 100 + number), incarnation: Incarnation(rawValue: 1),
-            capacity: 1 << 40, used: stored + otherBytes, stored: stored, logical: 2 * stored,
-            recentBytes: 0, hasFailed: false)
+            capacity: 1 << 40, used: full.contains(number) ? 1 << 40 : stored, stored: stored,
+            logical: 2 * stored, recentBytes: 0, hasFailed: false)
         return ServerStatus(
             id: ServerID(rawValue: 200 + number), name: "server-\(places[number] ?? number)",
             rack: "",

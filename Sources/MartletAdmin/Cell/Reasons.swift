@@ -32,7 +32,9 @@ extension CellOverview {
         if repair.stalledCopies.contains(where: { $0.target == disk.disk }) {
             return "\(name) made no progress in the last attempt"
         }
-        return "\(name) is too close to another replica, or too full for a move"
+        let report = server(of: disk.disk)?.disks.first { $0.disk == disk.disk }
+        let usage = report.map { " (\($0.used * 100 / max(1, $0.capacity)) % used)" } ?? ""
+        return "\(name) shares a host or rack with another replica, or is too full\(usage)"
     }
 
     /// Describes the broken links of a server: all of them, or those to `peers`.

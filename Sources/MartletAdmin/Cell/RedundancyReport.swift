@@ -60,6 +60,7 @@ struct RedundancyReport {
         let copying = "about \(Self.seconds(toCopy: bytes, rate)) s"
         if wait > 0 {
             return head + "; waiting \(wait) s for disks to return, then \(copying)"
+                + " if other disks can take the replicas"
         }
         return rate == 0 ? head + "; nothing is being copied" : head + ", " + copying
     }

@@ -176,7 +176,8 @@ struct HealthText {
             return way ?? "martlet explain \(set)"
         case .noPlace, .tooFewPlaces, .diskFull: return nextForShortage(finding.code)
         case .writesFail:
-            return "remove files; martlet trash empty; add a chunk server, then run martlet "
+            return rebalancing
+                + "remove files; martlet trash empty; add a chunk server, then run martlet "
                 + "rebalance plan"
                 + (overview.storage.separatesMedia
                     ? "; or move a volume off the full medium (martlet volume set --media)" : "")
@@ -225,8 +226,9 @@ struct HealthText {
                 + ", and then remove or replace the files"
         case .shardsMissing:
             return
-                "start the servers that are down; after the repair delay, the shards are rebuilt "
-                + "if a host with too few of them has a disk with room; otherwise add a disk"
+                "start any server that is down, and replace any failed disk; after the repair "
+                + "delay, the shards are rebuilt if a host with too few of them has a disk with "
+                + "room; otherwise add a disk"
         case .codingBlocked:
             return "start the servers that are down, add disks or free space, or choose a narrower "
                 + "code or another medium: martlet volume set PATH --code, or --cold-media"
@@ -309,7 +311,13 @@ struct HealthText {
         let undrain =
             overview.operations.draining.isEmpty ? "" : ", or run martlet chunkserver undrain NAME"
         let add = "add a chunk server" + undrain
-        return code == .diskFull || down.isEmpty ? add : "start \(abridged(down)); otherwise \(add)"
+        if code == .diskFull { return rebalancing + add }
+        return down.isEmpty ? add : "start \(abridged(down)); otherwise \(add)"
+    }
+
+    /// The first remedy for full disks, if other disks are clearly emptier.
+    private var rebalancing: String {
+        overview.isBalanced ? "" : "martlet rebalance apply uses the emptier disks; otherwise "
     }
 
     private func nextForDown(_ servers: [ServerID]) -> String {
@@ -318,7 +326,8 @@ struct HealthText {
             $0.neededBy == nil && overview.setCount(on: $0) == 0
         }
         guard let free else {
-            return start + "; after the repair delay, its replicas are rebuilt on other servers"
+            return start
+                + "; after the repair delay, its replicas are rebuilt if there is a spare server"
         }
         return start
             + "; no replica set needs it, so if it will not return, run martlet chunkserver "

@@ -166,9 +166,10 @@ extension PlanFile: JSONConvertible {
 
     /// The moves as a table. Without an overview, disks are shown by ID.
     package func table(_ overview: CellOverview?, bytesPerSecond: UInt64 = 0) -> String {
+        let active = overview?.operations.rebalance.flatMap { $0.state.isOpen ? $0.id : nil }
         guard !entries.isEmpty else {
-            if let plan = overview?.operations.rebalance, plan.state.isOpen {
-                return "nothing to move until plan \(plan.id) ends: see martlet rebalance status"
+            if let active {
+                return "nothing to move until plan \(active) ends: see martlet rebalance status"
             }
             return "nothing to move: unevenness \(Amounts.decimal(scoreBefore, places: 2)) %; "
                 + reasonIfEmpty
@@ -196,6 +197,7 @@ extension PlanFile: JSONConvertible {
             \(Amounts.human(rate))/s
             Unevenness is the standard deviation of disk usage; SCORE is its value after each move.
             """ + (isPartial ? remark : "")
+            + (active.map { "\nPlan \($0) is still active: see martlet rebalance status." } ?? "")
     }
     /// The copy rate, in bytes per second, that the time estimate assumes.
     private static var assumedRate: UInt64 { 64 << 20 }

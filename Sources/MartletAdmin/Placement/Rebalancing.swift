@@ -186,7 +186,7 @@ extension CellOverview {
     private var percent: UInt8 { facts.settings.balance ?? Limits.balancePercent }
     /// Whether a report can afford to fetch all sets, in order to predict the next plan.
     fileprivate var isSmall: Bool { setCount <= 8 * Limits.mappedSets }
-    fileprivate var isBalanced: Bool {
+    var isBalanced: Bool {
         AutomaticBalance.planner(for: view, percent: percent).isEven
     }
 

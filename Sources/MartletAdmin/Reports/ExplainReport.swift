@@ -261,9 +261,8 @@ private struct ServerExplanation {
         ]
         for (disk, obstacle) in obstacles {
             let data = obstacle.map { "accepts no new data: it \($0)" } ?? "accepts new data"
-            lines.append(
-                "  disk \(disk.disk): \(Amounts.human(disk.used)) of "
-                    + "\(Amounts.human(disk.capacity)) used, \(data)")
+            let usage = "\(Amounts.human(disk.used)) of \(Amounts.human(disk.capacity)) used"
+            lines.append("  disk \(disk.disk): \(server.isUp ? usage : "usage unknown"), \(data)")
         }
         lines += overview.brokenLinks(of: server).map { "  " + $0 }
         let trash = overview.strayBytes(on: server)
