@@ -105,8 +105,12 @@ extension VolumeStatus {
 
     private func ownLimit(refusing result: VolumeUsage, inodeRoom: UInt64) -> String? {
         let quota = volume.settings.quota
-        if result.bytes > quota.bytes { return "the --size quota of \(path.name)" }
-        if result.files > quota.files { return "the --files quota of \(path.name)" }
+        if result.bytes > quota.bytes {
+            return "the --size quota of \(path.name) (\(quota.bytes) bytes)"
+        }
+        if result.files > quota.files {
+            return "the --files quota of \(path.name) (\(quota.files))"
+        }
         return (result - used).files > inodeRoom ? "the --metadata limit of \(path.name)" : nil
     }
 }

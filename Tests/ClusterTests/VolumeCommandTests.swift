@@ -135,7 +135,7 @@ extension Cell {
             try cell.expect("m clone /v /copy", 1, "File exists")
             try cell.expect("m clone /copy /other", 1, "must be in a volume")
             try cell.shell("m volume create /tight --files 9")
-            try cell.expect("m clone /v /tight/v", 1, "--files quota of /tight")
+            try cell.expect("m clone /v /tight/v", 1, "--files quota of /tight (")
             #expect(names(in: cell.mount + "/tight") == [])
 
             for name in ["one", "two"] {
