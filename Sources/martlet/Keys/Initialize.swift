@@ -51,7 +51,8 @@ struct Initialize: ParsableCommand {
                     + "--key \(key.shellQuoted) --goal \(goal)")
         }
         print(
-            "on each chunk server HOST:\n  martlet chunkserver serve "
+            "on each chunk server HOST, with one --disk PATH for each data disk:\n"
+                + "  martlet chunkserver serve "
                 + "--dir /var/lib/martlet/chunkserver --listen HOST:7421 "
                 + "--masters \(peers) --key \(key.shellQuoted)")
         print(

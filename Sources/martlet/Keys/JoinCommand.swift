@@ -117,7 +117,7 @@ struct JoinCommand: ParsableCommand {
             """
             joined cell \(cell); its name on this host is \(name)
 
-            to start a chunk server on this host:
+            to start a chunk server on this host, with one --disk PATH for each data disk:
               martlet chunkserver serve --dir /var/lib/martlet/chunkserver --listen HOST:7421 \
             --masters \(peers) --key \(keyPath.shellQuoted)
             """)
