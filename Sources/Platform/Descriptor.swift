@@ -18,6 +18,9 @@ package struct SystemCallError: Error, Hashable, Sendable, CustomStringConvertib
 
 /// A file descriptor that is closed with its last reference.
 package final class Descriptor: Sendable {
+    /// O_PATH, which the C library hides behind _GNU_SOURCE.
+    package static let pathOnly: Int32 = 0x20_0000
+
     package let number: Int32
 
     /// Takes over an open descriptor, and keeps it from programs that this process starts.

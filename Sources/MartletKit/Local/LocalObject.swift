@@ -6,8 +6,6 @@ import Glibc
 import Platform
 
 struct LocalObject: Sendable {
-    /// O_PATH, which the C library hides behind _GNU_SOURCE.
-    static let reference: Int32 = 0o10_000_000
     /// Opens for reading, without waiting for the writer of a FIFO.
     static let reading = O_RDONLY | O_NOCTTY | O_NONBLOCK
 
@@ -55,7 +53,7 @@ struct LocalObject: Sendable {
     /// Like `open`, but returns nil if the directory has no such entry.
     func find(_ entry: [UInt8], as name: String) throws(MartletError) -> LocalObject? {
         do throws(MartletError) {
-            return try open(entry, Self.reference, as: name)
+            return try open(entry, Descriptor.pathOnly, as: name)
         } catch {
             if error.errno == ENOENT { return nil }
             throw error

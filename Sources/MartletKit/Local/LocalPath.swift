@@ -45,8 +45,8 @@ struct LocalPath: Hashable, Sendable {
     }
 
     /// By default, the descriptor allows no I/O, and opening it has no effect on a device.
-    func open(_ flags: Int32 = LocalObject.reference) throws(MartletError) -> LocalObject {
-        let passing = LocalObject.reference | O_DIRECTORY
+    func open(_ flags: Int32 = Descriptor.pathOnly) throws(MartletError) -> LocalObject {
+        let passing = Descriptor.pathOnly | O_DIRECTORY
         let first = start.withPath { Glibc.open($0, (names.isEmpty ? flags : passing) | O_CLOEXEC) }
         var object = try LocalObject(first, text)
         for index in names.indices {
@@ -57,6 +57,6 @@ struct LocalPath: Hashable, Sendable {
     }
 
     func openDirectory() throws(MartletError) -> LocalObject {
-        try open(LocalObject.reference | O_DIRECTORY)
+        try open(Descriptor.pathOnly | O_DIRECTORY)
     }
 }

@@ -2,6 +2,7 @@
 
 import Base
 import Glibc
+import Platform
 
 /// A local object to upload.
 package struct LocalSource: Sendable {
@@ -49,7 +50,7 @@ package struct LocalSource: Sendable {
         return isPlace ? (LocalFile.real(path) ?? path).lastPart : last
     }
 
-    func status() throws(MartletError) -> stat { try open(LocalObject.reference).status() }
+    func status() throws(MartletError) -> stat { try open(Descriptor.pathOnly).status() }
 
     func open(_ flags: Int32 = LocalObject.reading) throws(MartletError) -> LocalObject {
         if let descriptor {

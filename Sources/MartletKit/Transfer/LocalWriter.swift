@@ -31,7 +31,7 @@ final class LocalWriter {
                     ?? mknodat(
                         directory.file, name, source.kind.typeBits | 0o600, dev_t(source.device))
             })
-        let made = try directory.open(temporary, LocalObject.reference, as: path.text)
+        let made = try directory.open(temporary, Descriptor.pathOnly, as: path.text)
         let found = try made.attributes()
         // Whoever can write to the directory may have exchanged the entry.
         guard found.kind == source.kind, found.links == 1 else {

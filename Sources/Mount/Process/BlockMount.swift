@@ -107,7 +107,7 @@ enum BlockMount {
     private static func attach(
         _ name: String, in scratch: Descriptor, to point: MountPoint, flags: UInt, _ data: String
     ) -> Int32 {
-        let directory = open(point.path, MountPoint.pathOnly | O_DIRECTORY | O_CLOEXEC)
+        let directory = open(point.path, Descriptor.pathOnly | O_DIRECTORY | O_CLOEXEC)
         guard directory >= 0 else { return errno }
         defer { close(directory) }
         guard martlet_unshare_directories() == 0, fchdir(scratch.number) == 0 else { return errno }

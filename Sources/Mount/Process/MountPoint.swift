@@ -125,9 +125,6 @@ package struct MountEntry: Hashable, Sendable {
 
 /// A directory that a cell is mounted on.
 package struct MountPoint: Hashable, Sendable {
-    /// O_PATH, which the C library hides behind _GNU_SOURCE.
-    static let pathOnly: Int32 = 0x20_0000
-
     /// Absolute, without symbolic links.
     package let path: String
 
@@ -156,7 +153,7 @@ package struct MountPoint: Hashable, Sendable {
         let mount: Int
 
         init?(_ path: String) {
-            let file = open(path, MountPoint.pathOnly | O_CLOEXEC)
+            let file = open(path, Descriptor.pathOnly | O_CLOEXEC)
             guard file >= 0 else { return nil }
             defer { close(file) }
             var name = [CChar](repeating: 0, count: Int(PATH_MAX))
@@ -239,7 +236,7 @@ package struct MountPoint: Hashable, Sendable {
     /// Fails all present and future calls on the mount. This needs root. The mount stays in place,
     /// so that programs do not write to the directory below it.
     func abort() {
-        let reference = open(path, Self.pathOnly | O_CLOEXEC)
+        let reference = open(path, Descriptor.pathOnly | O_CLOEXEC)
         guard reference >= 0 else { return }
         defer { close(reference) }
         // The reference makes the unmount fail with EBUSY, after it has aborted the connection.

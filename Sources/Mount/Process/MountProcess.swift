@@ -62,9 +62,9 @@ package final class MountProcess {
         (self.socket, id) = (socket, peer.process)
     }
 
-    /// Its command line; empty if this process cannot see it.
-    package var arguments: [String] {
-        readProcessFile("cmdline", of: id)?.split(separator: "\0").map(String.init) ?? []
+    /// The command line of a process; empty if this process cannot see it.
+    package static func arguments(of process: Int32) -> [String] {
+        readProcessFile("cmdline", of: process)?.split(separator: "\0").map(String.init) ?? []
     }
 
     /// What the process announced before its end. Valid once `hasEnded` is true.

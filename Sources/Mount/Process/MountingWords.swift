@@ -48,10 +48,8 @@ extension MountingWords {
     /// Those of the two options that the process `caller` was given for a mount point, in its
     /// arguments or in fstab. Returns none unless that process is mount(8).
     package static func privileges(for point: MountPoint, of caller: Int32) -> [String] {
-        guard readProcessFile("comm", of: caller) == "mount\n",
-            let arguments = readProcessFile("cmdline", of: caller)?.split(separator: "\0")
-        else { return [] }
-        let words = arguments.map(String.init)
+        guard readProcessFile("comm", of: caller) == "mount\n" else { return [] }
+        let words = MountProcess.arguments(of: caller)
         let table = values(of: "T", "--fstab", in: words).last ?? "/etc/fstab"
         return privileges(in: words, fstab: readSmallFile(table) ?? "", for: point.path)
     }

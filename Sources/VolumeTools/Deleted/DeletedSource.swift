@@ -23,10 +23,7 @@ extension VolumeService: DeletedSource {
     package var prefix: [[UInt8]] { [] }
 
     private var scope: UserScope {
-        let user = caller.credentials
-        if user.isPrivileged { return UserScope() }
-        return UserScope(
-            user: user.user, groups: [user.group] + user.supplementaryGroups.sorted())
+        caller.credentials.isPrivileged ? UserScope() : caller.credentials.scope
     }
 
     /// This also opens the session that a client key needs for the list.

@@ -109,7 +109,7 @@ struct KeyRotate: ParsableCommand {
         let (end, fingerprint) = (BootClock.now() + Self.patience, key.fingerprint)
         while true {
             let mounts = try admin.clientDetails().filter {
-                $0.label.hasPrefix(MountCommand.labelPrefix)
+                $0.label.hasPrefix(ClientView.mountPrefix)
                     && !$0.keyFingerprints.contains(fingerprint)
             }
             guard mounts.isEmpty || BootClock.now() >= end else {

@@ -30,8 +30,7 @@ struct LocalMounts {
 
     /// The mount that a process serves. A process that is ending has unmounted it.
     private static func entry(of process: ProcessIdentity) -> MountEntry? {
-        let arguments = (try? LocalFile.read("/proc/\(process.pid)/cmdline")) ?? []
-        let words = arguments.split(separator: 0).map { String(decoding: $0, as: UTF8.self) }
+        let words = MountProcess.arguments(of: process.pid)
         return MountEntry.all(of: "\(process.pid)").last {
             $0.isMartlet && words.contains($0.path)
         }

@@ -18,7 +18,6 @@ import Wire
 struct MountCommand: ParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "mount", abstract: "Mount a cell or one of its directories.")
-    static let labelPrefix = ClientView.mountPrefix
 
     @Argument(help: "CELL or CELL:/PATH. With --restart, the mount point.")
     var source: String
@@ -192,7 +191,8 @@ struct MountCommand: ParsableCommand {
         guard let entry = point.entry, point.isMartlet else {
             throw MartletError(.notFound, "\(point.path): not a Martlet mount")
         }
-        if let word = settings.firstChange(from: MountProcess(of: entry)?.arguments ?? []) {
+        let running = MountProcess(of: entry).map { MountProcess.arguments(of: $0.id) }
+        if let word = settings.firstChange(from: running ?? []) {
             throw MartletError(
                 .usage,
                 "a remount cannot set '\(word)'; run martlet mount --restart "

@@ -63,7 +63,7 @@ struct MountServer {
         }
         if memory.isReadOnly { _ = system.add("ro") }
         var client = ClientOptions(
-            label: "\(MountCommand.labelPrefix)\(hostName()):\(settings.point.path)",
+            label: "\(ClientView.mountPrefix)\(hostName()):\(settings.point.path)",
             cacheBytes: options.cache, writeBufferBytes: options.buffer,
             usesJournal: !system.areSynchronous, accessRule: system.accessRules.files)
         client.recovery = recovery
