@@ -20,7 +20,7 @@ public final class Cell: Sendable {
     }
 
     private let connection: Connection
-    private let caller: CallerContext
+    package let caller: CallerContext
 
     private init(_ connection: Connection, _ credentials: Credentials) {
         self.connection = connection

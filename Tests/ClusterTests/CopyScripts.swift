@@ -63,6 +63,21 @@ enum CopyScripts {
         echo new | (umask 027; $M put -q - /masked); $M stat /masked | grep ' 0640,'
         """#
 
+    /// The closed directory of a source protects its files, also in an open target.
+    static let tops = #"""
+        mkdir -p home/d; chmod 700 home; echo 1 > home/f; echo 2 > home/d/g; ln home/d/g home/g
+        $M mkdir /open; mkdir open; $M put -rq home /closed
+        for again in 1 2; do $M put -rq home /open; $M get -rq /closed open; done
+        $M get -rq /open copied
+        for top in open copied; do
+            test "$(cd $top; stat -c %a . f g d | xargs)" = '755 600 600 700'
+        done
+        chmod 750 home; $M put -rq home /open; $M stat /open/f | grep ' 0640,'
+        $M mkdir /dot; mkdir dot; $M put -rq home/. /dot/; $M get -rq /dot/. dot/; diff -r home dot
+        exits 2 'name the directory' $M mv /dot/. /moved
+        exits 2 'name the directory' $M rm -r /open /dot/.; $M stat /open
+        """#
+
     /// `ann` is in the groups 100 and 200, and `bob` only in 100. Both run the program with a
     /// client key.
     static func users(master: String) -> String {
@@ -93,6 +108,10 @@ enum CopyScripts {
         # A key that squashes root cannot keep root's group.
         make root 4750 0 0; as 0 0 put root /ann/; shows /ann/root 700 65534 65534
         mkdir top; $M put -rq top /ann; shows /ann 755 1001 100
+        make kept 444 1001 100; ann put kept /ann/; ann put kept /ann/
+        exits 7 write-protected ann put team /ann/kept
+        exits 7 write-protected ann get /ann/team kept
+        ann put -f team /ann/kept
         ln -s team link; chown -h 1001 link; $M put -rq link /ann/
         exits 9 'link of user 1001' $M put root /ann/link
         exits 9 'link of user 1001' $M get /ann/root link

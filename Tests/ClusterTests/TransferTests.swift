@@ -83,6 +83,8 @@ import Testing
             #expect(number("bytes", in: again.output) == 0)
             let status = try cell.martlet("status", "--json")
             #expect(number("ratio", in: status.output)! > 1.2)
+            try cell.expect("m get -r /put second/put/in", 2, "into itself")
+            try cell.expect("m put -r second/put /put/in", 2, "into itself")
             try cell.martlet("rm", "-r", "/copied")
             #expect(names(in: second) == ["put"])
             try cell.martlet("umount", second)
@@ -142,6 +144,7 @@ import Testing
             try shell.run(CopyScripts.content)
             try shell.run(CopyScripts.links)
             try shell.run(CopyScripts.attributes)
+            try shell.run(CopyScripts.tops)
             try changingSource(cell)
             guard geteuid() == 0 else { return }
             let master = try #require(cell.address(of: "master-1"))

@@ -150,6 +150,7 @@ extension CallerContext {
             try TargetRules.requireFollowing(
                 named, target.text, as: credentials, isRecursive: false)
         }
+        for source in sources { try source.requireOwnName() }
         try TargetRules.requireDistinct(sources.map { ($0.text, $0.name) })
         let moves = sources.map { ($0, isInto ? target.appending($0.name) : target) }
         // A symbolic link would destroy the file that it leads to, and a hard link would stay.

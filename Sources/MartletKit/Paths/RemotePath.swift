@@ -3,6 +3,7 @@
 package import Base
 package import Client
 package import ClientSessions
+import Glibc
 
 /// An absolute path in the cell.
 package struct RemotePath: Sendable {
@@ -51,6 +52,14 @@ package struct RemotePath: Sendable {
     }
 
     package var name: [UInt8] { names.last ?? [] }
+    /// The path stands for the content of a directory, as with cp(1).
+    var endsInDot: Bool { given.lastPart == [UInt8(ascii: ".")] }
+    /// Refuses to remove or to rename a directory through its entry ".", as POSIX does.
+    package func requireOwnName() throws(MartletError) {
+        guard endsInDot else { return }
+        throw MartletError(
+            .usage, "\(text): cannot remove or move '.'; name the directory", errno: EINVAL)
+    }
     /// The path of an entry of this directory.
     package func appending(_ name: [UInt8]) -> RemotePath { RemotePath(names: names + [name]) }
 
@@ -103,6 +112,7 @@ package struct RemotePath: Sendable {
     func entry(
         as caller: CallerContext
     ) throws(MartletError) -> (parent: InodeID, found: Attributes) {
+        try requireOwnName()
         let parent = try resolveParent(as: caller).inode
         let found = try attempt(text) { () throws(FileError) in
             guard let found = try caller.find(name, in: parent) else { throw .notFound }

@@ -153,9 +153,7 @@ extension CopiedObject {
             return credentials.owns(has) && owner.user == has.user ? .times(source.attributes) : nil
         }
         guard isNew || credentials.owns(has) else {
-            if has.mode & ~source.narrowed(to: has.owner).attributes.mode & 0o011 == 0 {
-                return nil
-            }
+            guard source.isMoreClosed(than: has) else { return nil }
             throw MartletError(
                 .refusedAsUnsafe,
                 "\(name): the target directory belongs to user \(has.user) and admits more users "
@@ -168,6 +166,15 @@ extension CopiedObject {
         let current = try properties(has)
         if !matches(writable, current) { try apply(writable, over: current, progress) }
         return .all(source)
+    }
+
+    /// Returns `source` if this existing top directory admits more users; otherwise nil.
+    func cover(from source: Properties) throws(MartletError) -> Properties? {
+        guard source.isMoreClosed(than: try attributes()) else { return nil }
+        Warnings.report(
+            "\(name): the directory admits more users than its source, so the copies directly in "
+                + "it are closed to them")
+        return source
     }
 
     /// Completes a directory after its last entry, because each new entry changes its times.

@@ -59,7 +59,7 @@ final class Download {
     }
 
     func run(_ sources: [RemotePath], to target: DownloadTarget) throws(MartletError) {
-        try TargetRules.requireDistinct(sources.map { ($0.text, $0.name) })
+        try TargetRules.requireDistinct(sources.map { ($0.text, $0.endsInDot ? [] : $0.name) })
         let directory = target.isInto ? try resolve(target.path, for: .directory).path : nil
         let workers = try ThreadGroup(upTo: options.jobs) { [downloader, queue, options] in
             while let jobs = queue.take(atMost: options.batchLength, isSmall: \.isSmall) {
@@ -137,7 +137,8 @@ final class Download {
             attributes: found, remote: source.text, local: LocalPath(target.path), isTop: true)
         var stream = target.stream
         if let directory {
-            job.local = source.names.isEmpty ? directory : directory.appending(source.name)
+            let isContent = source.names.isEmpty || source.endsInDot && found.kind == .directory
+            job.local = isContent ? directory : directory.appending(source.name)
         } else if stream == nil {
             let (path, kind) = try resolve(target.path, for: found.kind)
             let goesInto = kind == .directory && found.kind != .directory
@@ -191,7 +192,7 @@ final class Download {
         switch attributes.kind {
         case .directory: try addDirectory(job)
         case .file:
-            if attributes.links > 1, let first = first[attributes.inode] {
+            if attributes.links > 1, job.cover == nil, let first = first[attributes.inode] {
                 links.append((first, job))
             } else {
                 if attributes.links > 1 { first[attributes.inode] = job }
@@ -202,10 +203,11 @@ final class Download {
     }
 
     private func addDirectory(_ job: DownloadJob) throws(MartletError) {
-        let source = try downloader.source(job).properties(job.attributes)
+        let source = try downloader.properties(of: job)
         let isNew = try makeDirectory(job)
         let rest = try job.local.openDirectory().enter(
             for: source, isNew: isNew, isTop: job.isTop, progress)
+        let cover = job.isTop && !isNew ? try job.local.openDirectory().cover(from: source) : nil
         written.insert(job.local)
         defer { if let rest { directories.append((job.local, rest)) } }
         try attempt(job.remote) { () throws(FileError) in
@@ -214,7 +216,7 @@ final class Download {
                 let inner = DownloadJob(
                     attributes: attributes,
                     remote: (job.remote == "/" ? "" : job.remote) + "/" + $0.name.name,
-                    local: job.local.appending($0.name))
+                    local: job.local.appending($0.name), cover: cover)
                 progress.run(inner.remote) { () throws(MartletError) in try add(inner) }
             }
         }

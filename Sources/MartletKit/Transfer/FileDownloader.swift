@@ -21,6 +21,8 @@ struct DownloadJob: Sendable {
     var local: LocalPath
     /// The caller has named the source; the walk of a tree did not find it.
     var isTop = false
+    /// The directory of the source, if the directory of the copy admits more users.
+    var cover: Properties?
 
     var isSmall: Bool { attributes.size <= TransferOptions.smallFile }
 }
@@ -33,6 +35,10 @@ struct FileDownloader: Sendable {
 
     func source(_ job: DownloadJob) -> CellObject {
         CellObject(job.attributes.inode, job.remote, caller, progress)
+    }
+
+    func properties(of job: DownloadJob) throws(MartletError) -> Properties {
+        try source(job).properties(job.attributes).closed(like: job.cover)
     }
 
     /// A copy that is written under its temporary name.
@@ -56,9 +62,7 @@ struct FileDownloader: Sendable {
         if jobs.count > 1, !options.update {
             caller.fileSystem.prefetch(files: jobs.map(\.attributes.inode))
         }
-        let sources = ask(jobs) { (job) throws(MartletError) in
-            try source(job).properties(job.attributes)
-        }
+        let sources = ask(jobs) { (job) throws(MartletError) in try properties(of: job) }
         var staged: [Staged] = []
         var last: (path: LocalPath, directory: LocalObject)?
         for (job, properties) in zip(jobs, sources) {
@@ -157,6 +161,8 @@ struct FileDownloader: Sendable {
             throw MartletError(errno: errno, job.local.text)
         }
         try TargetRules.requireReplacing(found, by: job.attributes.kind, job.local.text)
+        try options.requireOverwriting(
+            found, by: job.attributes, as: directory.credentials, job.local.text)
         return found
     }
 
@@ -228,7 +234,7 @@ struct FileDownloader: Sendable {
     /// Recreates a symbolic link, FIFO, socket or device node.
     func copySpecial(_ job: DownloadJob) throws(MartletError) {
         let (source, wanted) = (source(job), job.attributes)
-        let properties = try source.properties(wanted)
+        let properties = try properties(of: job)
         let target = wanted.kind == .symlink ? try source.linkTarget() : nil
         let directory = try job.local.directory.openDirectory()
         if try existing(job, in: directory) != nil,

@@ -52,6 +52,8 @@ struct FileUploader: Sendable {
     func requireChange(_ job: UploadJob) throws(MartletError) {
         if let old = job.place.existing {
             try TargetRules.requireReplacing(old, by: job.kind, job.subject)
+            try options.requireOverwriting(
+                old, by: Attributes(job.status), as: caller.credentials, job.subject)
         }
         try attempt(job.subject) { () throws(FileError) in
             try caller.requireChange(in: job.directory, of: job.place.existing)
@@ -86,7 +88,8 @@ struct FileUploader: Sendable {
         for job in jobs {
             progress.run(job.source.name) { () throws(MartletError) in
                 let source = try job.source.open()
-                let properties = job.isStream ? nil : try source.properties()
+                let properties =
+                    job.isStream ? nil : try source.properties().closed(like: job.cover)
                 if let properties, try skip(job, source, properties, buffer) { return }
                 let copy = try stage(job, source, properties, buffer)
                 guard let properties, hasChanged(source, since: properties.attributes, copy, buffer)
@@ -284,7 +287,7 @@ struct FileUploader: Sendable {
     /// Recreates a symbolic link, FIFO, socket or device node.
     func copySpecial(_ job: UploadJob) throws(MartletError) {
         let source = try job.source.path.open()
-        let properties = try source.properties()
+        let properties = try source.properties().closed(like: job.cover)
         let (wanted, place) = (properties.attributes, job.place)
         guard wanted.kind == job.kind else { throw MartletError(errno: ESTALE, source.name) }
         let way = wanted.kind == .symlink ? try source.linkTarget() : nil

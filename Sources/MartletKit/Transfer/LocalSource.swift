@@ -37,6 +37,8 @@ package struct LocalSource: Sendable {
 
     /// For messages.
     var name: String { path.bytes == LocalStream.dash ? "standard input" : path.text }
+    /// The path stands for the content of a directory, as with cp(1).
+    var endsInDot: Bool { path.bytes.lastPart == [0x2E] }
 
     /// The name of the copy in a target directory: the given name, even that of a symbolic link.
     func nameInDirectory() throws(MartletError) -> [UInt8] {
@@ -46,7 +48,7 @@ package struct LocalSource: Sendable {
                 .usage, "standard input has no name; name the target, as in `put - /DIR/NAME`")
         }
         let last = path.lastPart
-        let isPlace = last.isEmpty || last == [0x2E] || last == [0x2E, 0x2E]
+        let isPlace = last.isEmpty || last == [0x2E, 0x2E]
         return isPlace ? (LocalFile.real(path) ?? path).lastPart : last
     }
 

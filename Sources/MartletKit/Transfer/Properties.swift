@@ -72,6 +72,24 @@ struct Properties: Sendable {
         return list
     }
 
+    /// Whether users can enter `target` who cannot enter this directory.
+    func isMoreClosed(than target: Attributes) -> Bool {
+        target.mode & ~narrowed(to: target.owner).attributes.mode & 0o011 != 0
+    }
+
+    /// The properties of a copy whose directory does not exclude the users that `cover`, the
+    /// directory of its source, excludes. The copy must exclude them itself.
+    func closed(like cover: Properties?) -> Properties {
+        guard let cover else { return self }
+        let keepsGroup =
+            cover.attributes.mode & 0o010 != 0 && cover.attributes.group == attributes.group
+            && cover.extended[AccessList.access] == nil && extended[AccessList.access] == nil
+        var copy = self
+        copy.attributes.mode &= keepsGroup ? ~0o007 : ~0o077
+        copy.extended[AccessList.access] = nil
+        return copy
+    }
+
     /// What new content keeps of the file that it replaces, as after a write to that file.
     var afterWrite: Properties {
         var rest = self

@@ -49,6 +49,19 @@ enum TargetRules {
 }
 
 extension TransferOptions {
+    /// Refuses to replace a write-protected file, as cp(1) does. The copy of a write-protected
+    /// source has that mode too, and can be updated.
+    func requireOverwriting(
+        _ target: Attributes, by source: Attributes, as credentials: Credentials, _ path: String
+    ) throws(MartletError) {
+        guard skipUnchanged, !credentials.isPrivileged, target.kind == .file,
+            target.mode & 0o222 == 0, source.mode & 0o222 != 0
+        else { return }
+        throw MartletError(
+            .denied, "\(path): the target is write-protected; make it writable, or use --force",
+            errno: EACCES)
+    }
+
     /// Whether a file is skipped if its target turns out to have the same content.
     func maySkip(_ source: Attributes, _ target: Attributes, isTop: Bool) -> Bool {
         skipUnchanged && !isTop && target.kind == .file && target.size == source.size

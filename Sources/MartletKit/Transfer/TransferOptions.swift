@@ -9,7 +9,8 @@ public struct TransferOptions: Sendable {
     /// Reads each copy back and compares checksums before the copy gets its name.
     public var verify: Bool
     /// Skips a file in a tree if its target has the same size, modification time and content. A
-    /// file that the caller names is always copied.
+    /// file that the caller names is always copied. If false, a copy also replaces
+    /// write-protected files.
     public var skipUnchanged: Bool
     /// With `skipUnchanged`, trusts the size and the modification time, and compares no content.
     public var update: Bool

@@ -16,6 +16,8 @@ struct UploadJob: Sendable {
     var isTop = false
     /// The source is a pipe, a device or an open descriptor, whose content becomes a file.
     var isStream = false
+    /// The directory of the source, if the directory of the copy admits more users.
+    var cover: Properties?
 
     /// The kind of the copy.
     var kind: FileKind { isStream ? .file : FileKind(typeBits: status.st_mode) ?? .file }
@@ -119,7 +121,7 @@ final class Upload {
         let directory: Attributes
         if let current, current.kind == .directory {
             directory = current
-            if kind == S_IFDIR, !isInto {
+            if kind == S_IFDIR, !isInto || source.endsInDot {
                 place = RemotePlace(parent: current.inode, name: [], existing: current)
             } else {
                 place = try target.appending(try source.nameInDirectory())
@@ -142,7 +144,9 @@ final class Upload {
         case .file where job.isStream: queue.add(job)
         case .file:
             progress.addBytes(found: UInt64(job.status.st_size))
-            if job.status.st_nlink > 1, !known.insert(FileKey(job.status)).inserted {
+            if job.status.st_nlink > 1, job.cover == nil,
+                !known.insert(FileKey(job.status)).inserted
+            {
                 links.append(job)
             } else {
                 queue.add(job)
@@ -154,11 +158,12 @@ final class Upload {
     /// Copies the entries of a local directory into a directory of the cell.
     private func addDirectory(_ job: UploadJob) throws(MartletError) {
         let local = try job.source.path.openDirectory()
-        let (source, names) = (try local.properties(), try local.entries())
+        let (source, names) = (try local.properties().closed(like: job.cover), try local.entries())
         var (directory, isNew) = try makeDirectory(job, source)
         let inode = directory.inode
-        let rest = try uploader.target(inode, job).enter(
-            for: source, isNew: isNew, isTop: job.isTop, progress)
+        let target = uploader.target(inode, job)
+        let rest = try target.enter(for: source, isNew: isNew, isTop: job.isTop, progress)
+        let cover = job.isTop && !isNew ? try target.cover(from: source) : nil
         if case .all? = rest { directory.mode |= 0o700 }
         if let rest { directories.append((job, inode, rest)) }
         var existing: [[UInt8]: Attributes] = [:]
@@ -178,7 +183,9 @@ final class Upload {
                 }
                 let place = RemotePlace(parent: inode, name: name, existing: existing[name])
                 try add(
-                    UploadJob(source: source, status: status, place: place, directory: directory))
+                    UploadJob(
+                        source: source, status: status, place: place, directory: directory,
+                        cover: cover))
             }
         }
         progress.count(.directory)

@@ -26,10 +26,12 @@ struct Get: ParsableCommand {
 
     mutating func run() throws {
         let sources = try paths.dropLast().map(RemotePath.init(_:))
-        let target = try DownloadTarget(
-            paths[paths.count - 1].pathBytes, sources: sources.count, allowsStream: true)
+        let local = paths[paths.count - 1]
+        let target = try DownloadTarget(local.pathBytes, sources: sources.count, allowsStream: true)
         let display = TransferDisplay(transfer)
         try display.run(on: try cell.open("get", forTrees: transfer.recursive)) { cell in
+            let mounted = transfer.recursive ? try cell.path(ofMounted: local) : nil
+            for source in sources { try cell.requireNoNesting(of: source, in: mounted) }
             try cell.download(sources, to: target, transfer.options, display.progress)
         }
         // Standard output must carry nothing but the file.

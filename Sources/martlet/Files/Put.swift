@@ -33,6 +33,9 @@ struct Put: ParsableCommand {
         }
         let display = TransferDisplay(transfer)
         try display.run(on: try cell.open("put", forTrees: transfer.recursive)) { cell in
+            for path in paths.dropLast() where transfer.recursive {
+                try cell.requireNoNesting(of: try cell.path(ofMounted: path), in: target)
+            }
             var options = transfer.options
             options.umask = UInt16(LocalFile.creationMask)
             try cell.upload(sources, to: target, options, display.progress)

@@ -16,11 +16,8 @@ struct Remove: ParsableCommand {
     @OptionGroup var cell: CellOptions
 
     mutating func run() throws {
-        if let dotted = paths.first(where: { [".", ".."].contains($0.split(separator: "/").last) })
-        {
-            throw MartletError(.usage, "\(dotted): cannot remove '.' or '..'; name the directory")
-        }
         let paths = try paths.map(RemotePath.init(_:))
+        for path in paths { try path.requireOwnName() }
         let cell = try cell.open("rm", forTrees: recursive)
         defer { cell.disconnect() }
         for path in paths {

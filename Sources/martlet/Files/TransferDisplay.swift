@@ -22,7 +22,7 @@ struct TransferFlags: ParsableArguments {
     var jobs = 8
     @Flag(inversion: .prefixedNo, help: "Read each copy back and compare checksums.")
     var verify = true
-    @Flag(name: .shortAndLong, help: "Copy all files of a tree, even identical ones.")
+    @Flag(name: .shortAndLong, help: "Also replace identical and write-protected files.")
     var force = false
     @Flag(
         name: .shortAndLong,

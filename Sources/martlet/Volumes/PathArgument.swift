@@ -99,7 +99,7 @@ extension VolumeService {
 extension MountedPath {
     /// The same place as the service's key sees it; nil if it belongs to another cell or is out of
     /// reach. The keys of the mount and of the command may have different roots.
-    fileprivate func path(in service: VolumeService) throws(MartletError) -> RemotePath? {
+    func path(in service: VolumeService) throws(MartletError) -> RemotePath? {
         let names = [MountSource(mount.source).path, mount.root].flatMap(Self.names) + existing
         for start in 0...names.count where try isSame(Array(names[start...]), service) {
             return RemotePath(names: names[start...] + rest)
