@@ -56,6 +56,9 @@ static const int MARTLET_FALLOC_ZERO_RANGE = 16;
 // What lseek looks for.
 static const int MARTLET_SEEK_DATA = 3;
 static const int MARTLET_SEEK_HOLE = 4;
+
+#include <sys/xattr.h>
+
 // Flags of setxattr.
 static const int MARTLET_XATTR_CREATE = 1;
 static const int MARTLET_XATTR_REPLACE = 2;

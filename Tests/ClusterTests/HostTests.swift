@@ -91,6 +91,7 @@ import Testing
             #expect(late.status == 6)
             let background = try cell.martlet("mount", cell.path, points[1], "-o", "bg,deadline=1")
             #expect(background.errors.contains("not mounted yet") && !isMounted(points[1]))
+            if geteuid() == 0 { #expect(mkdir(points[1] + "/early", 0o755) < 0 && errno == EPERM) }
 
             let log = cell.folder + "/cancelled.log"
             let cancelled = try cell.start([
@@ -104,6 +105,12 @@ import Testing
             #expect(try helper.wait().status == 0)
             #expect(isMounted(points[0]) && getsid(server) == server)
             try eventually("the background process mounts") { isMounted(points[1]) }
+            // A mount lifts the seal, also that of the cancelled one.
+            try cell.martlet("mount", cell.path, points[2])
+            for point in points[1...] {
+                try cell.martlet("umount", point)
+                #expect(rmdir(point) == 0)
+            }
         }
     }
 

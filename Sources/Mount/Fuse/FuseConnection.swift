@@ -41,6 +41,7 @@ struct FuseConnection: @unchecked Sendable {
             throw .notDirectory(point.path)
         }
         let session = try Self.makeSession(operations, source: settings.source)
+        let seal = MountPointSeal(of: point)
         let descriptor: Descriptor
         do throws(SystemCallError) {
             descriptor = try BlockMount.mount(settings.source, on: point, options)
@@ -56,6 +57,9 @@ struct FuseConnection: @unchecked Sendable {
             point.abort()
             _ = point.unmount(.lazily)
             throw error
+        }
+        do throws(SystemCallError) { try seal?.remove() } catch {
+            log.warning("the mount point stays immutable: \(error)")
         }
     }
 

@@ -73,7 +73,10 @@ struct MountCommand: ParsableCommand {
         let point =
             links.inherited == nil ? MountPoint(mountpoint) : MountPoint(resolved: mountpoint)
         if settings.system.isRemount { return try remount(point, settings) }
-        if links.inherited == nil { LoaderPaths.confine(outside: point) }
+        if links.inherited == nil {
+            LoaderPaths.confine(outside: point)
+            if settings.isOptional { Self.seal(point) }
+        }
         var process = MountSettings(
             point: point, source: source, links: links, detaches: detachWhenMounted,
             arguments: successorArguments(point, settings), reopenLog: { reopenLog() })
@@ -128,6 +131,15 @@ struct MountCommand: ParsableCommand {
         var target = try found.get()
         target.masters = masters + target.masters.filter { !masters.contains($0) }
         return (target, address)
+    }
+
+    private static func seal(_ point: MountPoint) {
+        guard let seal = MountPointSeal(of: point),
+            case .success([]) = LocalFile.names(in: point.path.pathBytes)
+        else { return }
+        do throws(SystemCallError) { try seal.set() } catch {
+            Warnings.report("\(point.path) is writable until it is mounted: \(error)")
+        }
     }
 
     private static func prepare(_ point: MountPoint, named name: String) throws {

@@ -29,6 +29,9 @@ struct MountOptions: Sendable {
     /// All that were given, as they were given.
     var words: [String] = []
 
+    /// Whether programs may start although the mount is missing.
+    var isOptional: Bool { keepsTrying || words.contains("nofail") }
+
     static let longestDeadline = 3_650 * 86_400.0
     private static let own = [
         "cache=SIZE", "buffer=SIZE", "key=FILE", "log=FILE", "metrics=HOST:PORT",
