@@ -37,6 +37,19 @@ import Testing
             let lost = try cell.attempt(["down", cell.path])
             #expect(lost.status == 1 && lost.errors.contains("not all writes are stored"))
             #expect(cell.members.isEmpty)
+
+            // umount(2) cannot report the loss, and removes the dead mount.
+            try cell.up()
+            try withPendingWrite(cell, "unmounted") { try cell.kill("mount") }
+            try eventually("the loss is recorded") { !readText(cell.path + "/mount/lost").isEmpty }
+            try run(["sh", "-c", "umount -i $0 || fusermount3 -u $0", cell.mount])
+            try cell.expect("m down cell", 1, "not all writes are stored")
+
+            // A mount with nothing to store does not need the masters.
+            try cell.up()
+            try cell.martlet("sync", cell.mount)
+            try cell.kill("master-1")
+            try cell.martlet("down", cell.path)
         }
     }
 

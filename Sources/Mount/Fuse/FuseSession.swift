@@ -37,6 +37,7 @@ package struct MountSettings: Sendable {
     package var reopenLog: @Sendable () -> Void
     /// The current keys as a key file. The file itself may be gone when a successor starts.
     package var keyText: @Sendable () -> String = { "" }
+    package var lossRecord: LossRecord?
 
     package init(
         point: MountPoint, source: String, links: MountLinks, detaches: Bool,
@@ -251,7 +252,8 @@ package final class FuseSession: Sendable {
         let parent = getppid()
         let isKept = links.parent?.socket.isClosedByPeer == false
         do throws(SystemCallError) {
-            try MountGuard.start(for: memory, owner: isKept ? parent : getpid())
+            try MountGuard.start(
+                for: memory, owner: isKept ? parent : getpid(), settings.lossRecord)
         } catch {
             log.warning("the mount's guard has not started: \(error)")
         }
@@ -336,7 +338,10 @@ package final class FuseSession: Sendable {
     private func finish() -> Int32 {
         fileSystem.close()
         let loss = fileSystem.lossSummary
-        if let loss { MountProcess.announce(loss) }
+        if let loss {
+            MountProcess.announce(loss)
+            settings.lossRecord?.add(loss, on: settings.point.path)
+        }
         links.parent?.report(.unmounted(loss: loss))
         log.info("unmounted", metadata: ["path": "\(settings.point.path)"])
         return loss != nil && links.roles.contains(.supervised) ? 1 : 0

@@ -6,6 +6,7 @@
 // `martlet mount` or `martlet umount` does so.
 //
 // If the dead mount had unsynced changes, the guard stays until the unmount, to report their loss.
+// It also tells whether a live mount has such changes, which needs no request to the cell.
 
 import Base
 import CFuse
@@ -17,9 +18,13 @@ package enum MountGuard {
     private static let loss = "its process had died, and changes that were not synced are lost"
 
     /// Starts the guard, and waits until it listens. `owner` is the keeper, or else this process.
-    static func start(for memory: MountMemory, owner: pid_t) throws(SystemCallError) {
+    static func start(for memory: MountMemory, owner: pid_t, _ record: LossRecord?)
+        throws(SystemCallError)
+    {
         guard let device = memory.device, let entry = entry(of: device) else { return }
-        let words = ["martlet", "umount", "--guard", "\(owner)", device]
+        let words =
+            ["martlet", "umount", "--guard", "\(owner)", device]
+            + (record.map { ["--loss-record", $0.path] } ?? [])
         guard let child = MountPoint.start("/proc/self/exe", words, input: memory.descriptor.number)
         else { throw SystemCallError("starting the program") }
         let end = BootClock.now() + Limits.requestTimeout
@@ -32,7 +37,9 @@ package enum MountGuard {
     }
 
     /// The guard's work. Standard input is the mount's memory.
-    package static func watch(_ owner: Int32, device: String) throws(MountError) {
+    package static func watch(_ owner: Int32, device: String, _ record: LossRecord?)
+        throws(MountError)
+    {
         var signals = sigset_t()
         sigemptyset(&signals)
         sigaddset(&signals, SIGUSR1)
@@ -50,10 +57,11 @@ package enum MountGuard {
                 ? timespec(tv_sec: 0, tv_nsec: 20_000_000) : timespec(tv_sec: 1, tv_nsec: 0)
             sigtimedwait(&signals, nil, &pause)
         }
+        guard let dead = entry(of: device), memory.hasLosses else { return }
+        record?.add(loss, on: dead.path)
         // Whoever reads the mount's output must not wait for the guard.
         for output in [STDOUT_FILENO, STDERR_FILENO] { close(output) }
         _ = chdir("/")
-        guard entry(of: device) != nil, memory.hasLosses else { return }
         while entry(of: device) != nil { BootClock.sleep(.seconds(1)) }
     }
 
@@ -68,7 +76,8 @@ package enum MountGuard {
         entry(of: device).flatMap(MountSocket.guard.connect)?.report(.dismiss)
         let error = MountSocket.guard.serve(device) { channel, message in
             if case .dismiss = message { _exit(0) }
-            let isDead = memory.server.map(isRunning) != true
+            var isDead = memory.server.map(isRunning) != true
+            if case .supposeDeath = message { isDead = true }
             channel.report(.unmounted(loss: isDead && memory.hasLosses ? loss : nil))
         }
         Logger(label: "guard").error("the guard cannot answer `martlet umount`: \(error)")
@@ -76,12 +85,20 @@ package enum MountGuard {
 
     /// Describes the changes that a dead mount has lost. Returns nil if it has no guard.
     package static func loss(of entry: MountEntry) -> String? {
-        guard let channel = MountSocket.guard.connect(to: entry) else { return nil }
-        channel.report(.inquire)
-        guard case .unmounted(let loss)? = try? channel.receiveMessage(within: .seconds(5)) else {
-            return nil
-        }
+        guard case .unmounted(let loss)? = ask(.inquire, about: entry) else { return nil }
         return loss
+    }
+
+    /// Whether the death of a mount's process would lose nothing. False if it has no guard.
+    package static func isClean(_ entry: MountEntry) -> Bool {
+        guard case .unmounted(nil)? = ask(.supposeDeath, about: entry) else { return false }
+        return true
+    }
+
+    private static func ask(_ question: MountMessage, about entry: MountEntry) -> MountMessage? {
+        guard let channel = MountSocket.guard.connect(to: entry) else { return nil }
+        channel.report(question)
+        return try? channel.receiveMessage(within: .seconds(5))
     }
 
     /// Does nothing unless the mount's process is dead and one of its threads is blocked.

@@ -17,8 +17,10 @@ enum MountMessage: Sendable {
     // To the mount process. It refuses if it cannot finish before the instant.
     case suspend(until: Instant)
     case restart(until: Instant, options: String, program: Descriptor)
-    // To the guard. It answers `inquire` with `unmounted`.
+    // To the guard. It answers the first two with `unmounted`.
     case inquire
+    /// Like `inquire`, but as if the mount process had died.
+    case supposeDeath
     /// The guard's device number belongs to a new mount.
     case dismiss
     // From the mount process.
@@ -45,6 +47,7 @@ enum MountMessage: Sendable {
                     descriptors: MountDescriptors(fuse: descriptors[0], log: descriptors[1]),
                     program: descriptors[2], arguments: Array(words.dropFirst(2)), device: text))
         case "inquire": self = .inquire
+        case "suppose-death": self = .supposeDeath
         case "dismiss": self = .dismiss
         case "restarting": self = .restarting
         case "restarted": self = .restarted
@@ -67,6 +70,7 @@ extension DescriptorChannel {
                 ["serving", service.device ?? ""] + service.arguments,
                 [service.descriptors.fuse, service.descriptors.log, service.program])
         case .inquire: try send(["inquire"])
+        case .supposeDeath: try send(["suppose-death"])
         case .dismiss: try send(["dismiss"])
         case .restarting: try send(["restarting"])
         case .restarted: try send(["restarted"])

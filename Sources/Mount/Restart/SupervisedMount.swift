@@ -133,7 +133,7 @@ package final class SupervisedMount: Sendable {
             observed.update { $0.service = service }
         case .failed(let cause): observed.update { $0.failure = cause }
         case .suspended, .unmounted: observed.update { $0.farewell = message }
-        case .suspend, .restart, .inquire, .dismiss, .restarting, .restarted: break
+        case .suspend, .restart, .inquire, .supposeDeath, .dismiss, .restarting, .restarted: break
         }
     }
 }

@@ -272,7 +272,7 @@ struct CellStarter {
             }
             return
         }
-        try point.replaceDeadMount()
+        do throws(MountError) { try point.makeFree() } catch { throw MartletError(error) }
         try LocalFile.makeDirectories(mount.path)
         var words = ["mount", folder.path, MountPoint(mount.path).path, "--foreground"]
         if !mount.options.isEmpty { words += ["-o", mount.options.joined(separator: ",")] }

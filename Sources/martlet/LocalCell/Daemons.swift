@@ -8,6 +8,7 @@
 import Base
 import Glibc
 import MartletKit
+import Mount
 import Platform
 
 /// A process that can't be mistaken for a later one with the same id.
@@ -91,6 +92,7 @@ struct Daemon: Sendable {
     /// Its process id and nothing else, so that `kill $(cat …)` works.
     var pidPath: String { "\(folder.path)/pids/\(name)" }
     var logPath: String { "\(folder.folder(of: name))/log" }
+    var lossRecord: LossRecord { LossRecord("\(folder.folder(of: name))/lost") }
     /// Its process, if it runs.
     var process: ProcessIdentity? {
         ProcessIdentity(recordedIn: folder.folder(of: name)).flatMap { $0.isAlive ? $0 : nil }
@@ -102,6 +104,7 @@ struct Daemon: Sendable {
     {
         try LocalFile.makeDirectories(folder.folder(of: name))
         try LocalFile.makeDirectories(folder.path + "/pids")
+        for loss in lossRecord.take() { Warnings.report("the earlier mount on \(loss)") }
         // What the process acknowledges must be found after a power cut.
         try LocalFile.syncDirectory(folder.path)
         let process = try spawn(

@@ -36,13 +36,12 @@ struct Down: ParsableCommand {
         try folder.lock()
         let patience = Interval(nanoseconds: Int64(max(0, min(patience, 1e6)) * 1e9))
         let mounts = LocalMounts(folder: folder)
-        var (losses, observed) = destroy ? ([], []) : try Self.sync(mounts, patience)
+        var losses = destroy ? [] : try Self.sync(mounts, patience)
         var killed = Self.stop(Daemon.all(in: folder, prefix: LocalGateway.name), patience)
-        let killedMounts = Self.stop(mounts.daemons, patience)
+        let daemons = mounts.daemons
+        let killedMounts = Self.stop(daemons, patience)
         losses += killedMounts.map { "\($0) was killed, so its last writes may be lost" }
-        losses += observed.compactMap { path, process in
-            process.hasEnded(within: 0) ? process.lastMessage.map { "\(path): \($0)" } : nil
-        }
+        losses += daemons.flatMap { $0.lossRecord.take() }.filter { !losses.contains($0) }
         killed += killedMounts
         for prefix in ["chunkserver-", "master-"] {
             killed += Self.stop(Daemon.all(in: folder, prefix: prefix), patience)
@@ -63,21 +62,19 @@ struct Down: ParsableCommand {
         print("cell \(folder.path) is \(destroy ? "gone" : "down")")
     }
 
-    /// Returns the losses so far, and the mount processes, which announce later ones at their end.
+    /// Returns the losses so far.
     private static func sync(_ mounts: LocalMounts, _ patience: Interval) throws(MartletError)
-        -> (losses: [String], observed: [(path: String, process: MountProcess)])
+        -> [String]
     {
         let end = BootClock.now() + max(patience, .seconds(1))
-        var (losses, observed) = ([String](), [(path: String, process: MountProcess)]())
+        var losses: [String] = []
         for entry in mounts.entries {
             if let loss = MountGuard.loss(of: entry) { losses.append("\(entry.path): \(loss)") }
-            guard let process = MountProcess(of: entry) else { continue }
-            observed.append((entry.path, process))
-            if try !mounts.sync(entry, until: end) {
+            if MountProcess(of: entry) != nil, try !mounts.sync(entry, until: end) {
                 losses.append("\(entry.path): changes were lost; the mount's log lists the files")
             }
         }
-        return (losses, observed)
+        return losses
     }
 
     /// Ends processes side by side; the names of those that had to be killed.

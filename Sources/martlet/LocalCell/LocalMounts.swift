@@ -17,6 +17,13 @@ struct LocalMounts {
 
     var daemons: [Daemon] { Daemon.all(in: folder, prefix: "mount") }
 
+    /// Nil unless the log is that of one of the cell's own mounts.
+    func lossRecord(besideLog log: String) -> LossRecord? {
+        let name = log.pathBytes.directoryPart.lastPart.text
+        let daemon = Daemon(folder: folder, name: name)
+        return daemon.logPath == log ? daemon.lossRecord : nil
+    }
+
     /// One entry for each mounted file system of the cell, whether its process lives or not.
     var entries: [MountEntry] {
         let served = Set(daemons.compactMap(\.process).compactMap(Self.entry).map(\.device))
@@ -58,6 +65,11 @@ struct LocalMounts {
             posix_spawn_file_actions_addopen(&actions, 2, "/dev/null", O_WRONLY, 0)
         }
         while ProcessIdentity(running: child) != nil {
+            // Without masters, even a mount that has nothing to store cannot answer.
+            if MountGuard.isClean(entry) {
+                kill(child, SIGKILL)
+                return true
+            }
             guard BootClock.now() < end else {
                 kill(child, SIGKILL)
                 let discard = MountProcess(of: entry).map { "; `kill -9 \($0.id)` discards them" }
@@ -67,7 +79,7 @@ struct LocalMounts {
                         + "writes are stored. Start the missing servers with `martlet up "
                         + "\(folder.path)`, or raise --patience\(discard ?? "")")
             }
-            BootClock.sleep(.milliseconds(10))
+            BootClock.sleep(.milliseconds(20))
         }
         return MountPoint.end(of: child) != ExitStatus.failed.rawValue
     }

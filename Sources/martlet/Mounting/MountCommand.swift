@@ -92,6 +92,10 @@ struct MountCommand: ParsableCommand {
             if links.inherited == nil { try Self.prepare(point, named: mountpoint) }
             guard foreground else { return try detach(source, address, point, settings) }
             process.keyText = { KeyFile(target.keys.all, of: target.cell).text }
+            if case .folder(let folder, _) = address {
+                let daemons = LocalMounts(folder: folder)
+                process.lossRecord = log.flatMap(daemons.lossRecord(besideLog:))
+            }
             let server = MountServer(
                 target: target, keyPath: address.keyPath, path: source.path, options: settings,
                 settings: process, inherited: inherited, logPath: settings.log ?? log,

@@ -27,13 +27,18 @@ struct Unmount: ParsableCommand {
     /// Runs as the guard of this mount process or keeper. The argument is then the mount's device.
     @Option(name: .customLong("guard"), help: .private)
     var guarded: Int32?
+    @Option(help: .private)
+    var lossRecord: String?
 
     /// After this it says what it waits for.
     private static let patience = Interval.seconds(2)
 
     mutating func run() throws {
         do throws(MountError) {
-            if let guarded { return try MountGuard.watch(guarded, device: mountpoint) }
+            if let guarded {
+                let record = lossRecord.map(LossRecord.init)
+                return try MountGuard.watch(guarded, device: mountpoint, record)
+            }
         } catch {
             throw MartletError(error)
         }
