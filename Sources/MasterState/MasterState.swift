@@ -105,7 +105,8 @@ package struct MasterState: Sendable {
         case .correctDate(let new): correctDate(to: min(max(new, .zero), .latest))
         case .listAbsentDisks(let disks): restore.listAbsent(disks)
         case .record(let kind, let subject, let name):
-            events.note(kind, subject, name, merges: kind == .copyAbandoned)
+            events.note(
+                kind, subject, name, merges: kind == .copyAbandoned || kind == .clientLostWrites)
         case .maintainVolumes(let isShort): maintainVolumes(nil, isShortOfSpace: isShort)
         case .maintainScope(let scope, let isShort): maintainVolumes(scope, isShortOfSpace: isShort)
         case .freeLeases(let version): freeLeases(through: version)

@@ -48,6 +48,7 @@ import Testing
             }
             let unmounted = try cell.attempt(["umount", cell.mount])
             #expect(unmounted.status == 1 && unmounted.errors.contains("/own/link-"))
+            try cell.shell("m events | grep 'mnt) has lost writes'")
         }
     }
 

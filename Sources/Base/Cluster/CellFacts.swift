@@ -187,6 +187,8 @@ package struct CellEvent: Hashable, Listed {
         case shardsRebuilt = 55
         /// An operator gave the server's disk the medium whose raw value is `subject`.
         case mediumSet = 56
+        /// The subject is a session; the name is its label.
+        case clientLostWrites = 57
 
         /// The log format that introduced this kind.
         package var format: UInt16 {
@@ -195,7 +197,8 @@ package struct CellEvent: Hashable, Listed {
             case ..<Self.masterDown.rawValue: Feature.clientKeys.format
             case ..<Self.clientRestarted.rawValue: Feature.diagnostics.format
             case ..<Self.dateCorrected.rawValue: Feature.successions.format
-            default: Feature.correctedDates.format
+            case ..<Self.clientLostWrites.rawValue: Feature.correctedDates.format
+            default: Feature.safeDefaults.format
             }
         }
     }

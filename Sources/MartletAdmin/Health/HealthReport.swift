@@ -107,7 +107,7 @@ package struct HealthReport: PlainReport {
         redundancy = RedundancyReport(overview)
         notes = [
             overview.operations.pausedPlan, overview.maintenanceNote, restore.note,
-            overview.space.note, overview.upgradeNote,
+            overview.space.note, overview.upgradeNote, overview.scrubNote,
         ].compactMap {
             $0
         }
@@ -186,6 +186,15 @@ package struct HealthReport: PlainReport {
 }
 
 extension CellOverview {
+    /// A pause outlasts restarts, and no scrub finds damage meanwhile.
+    fileprivate var scrubNote: String? {
+        let paused = status.servers.filter {
+            $0.disks.contains(where: \.scrub.progress.order.isPaused)
+        }
+        guard !paused.isEmpty else { return nil }
+        return "scrub         paused on " + abridged(paused.map(\.name))
+    }
+
     /// The input of the health rules.
     fileprivate func healthFacts(_ faults: [SetFault]) -> HealthFacts {
         let patience = HealthFacts.graceSeconds

@@ -63,6 +63,13 @@ struct SessionRegistry: Sendable {
         // Do not report the session as dead, because this master may no longer be the leader.
         guard context.metadata.sessions.contains(session) else { return space }
         report.unreachable.removeAll { !supervisor.cluster.servers.isUp($0) }
+        // The finding of `health` ends with the mount, but the event stays.
+        if report.lostFiles > 0, reports[session]?.lostFiles ?? 0 == 0,
+            context.isEnabled(.safeDefaults)
+        {
+            let label = context.metadata.sessions.label(of: session)
+            context.record(.clientLostWrites, subject: session.rawValue, name: label)
+        }
         reports.record(report, of: session)
         let (unreachable, now) = (Set(report.unreachable), context.now)
         for set in report.blockedSets {

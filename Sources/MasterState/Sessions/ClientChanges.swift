@@ -104,7 +104,7 @@ extension MasterState {
 
     private func labelled(_ context: ChangeContext, by session: SessionID) -> ChangeContext {
         var context = context
-        if tree.hasVolumes { context.client = sessions.records[session]?.label ?? "" }
+        if tree.hasVolumes { context.client = sessions.label(of: session) }
         return context
     }
 

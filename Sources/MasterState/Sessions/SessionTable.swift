@@ -82,6 +82,7 @@ package struct SessionTable: Sendable {
 
     var count: Int { records.count }
     package func contains(_ id: SessionID) -> Bool { records.contains(id) }
+    package func label(of id: SessionID) -> String { records[id]?.label ?? "" }
     /// All live sessions, in ascending order.
     package var views: [SessionView] {
         records.map { SessionView(id: $0.id, label: $0.label, deadline: $0.deadline) }
