@@ -86,7 +86,10 @@ private func accept(_ bytes: [UInt8], _ space: SpillSpace) throws -> [StreamReco
 
 @Test("A stream decodes to its records, and its format is stable")
 func streamRoundTrip() throws {
-    let bytes = encode(sample)
+    var bytes = encode(sample)
+    #expect(try accept(bytes) == sample && bytes[8] == 2)
+    // A header without a time is that of version 1.
+    bytes[8] = 1
     #expect(try accept(bytes) == sample)
     #expect(Checksum(of: bytes).value == 2_603_217_743)
 }
@@ -180,7 +183,7 @@ func streamWithTimes() throws {
         var header = try StreamCatalog(sample[0], .standard).header
         header.origin = VolumeSnapshot.Origin(kind, time: Timestamp(nanoseconds: time))
         let records = [.header(header)] + sample.dropFirst()
-        var encoder = StreamEncoder(withTimes: true)
+        var encoder = StreamEncoder()
         for record in records { encoder.append(record) }
         encoder.finish()
         let accepted = try accept(encoder.take())

@@ -117,9 +117,9 @@ package struct StreamEncoder {
     private var output = ByteWriter()
     private var sums = StreamSums()
 
-    package init(withTimes: Bool = false) {
+    package init() {
         output.append(StreamFormat.magic)
-        output.write(UInt32(withTimes ? 2 : 1))
+        output.write(StreamFormat.versions.upperBound)
     }
 
     /// The number of bytes that `take` would return.

@@ -20,7 +20,7 @@ package struct StreamSender: RecordSource {
     private let snapshot: VolumeSnapshot
     private let base: VolumeSnapshot?
     private let reader: DifferenceReader
-    private let withTimes: Bool
+    private let withKind: Bool
     private var progress: ToolProgress { reader.progress }
     /// The number of objects in the stream; nil before the first record.
     private var objects: Int?
@@ -35,9 +35,9 @@ package struct StreamSender: RecordSource {
 
     package init(
         _ snapshot: VolumeSnapshot, from base: VolumeSnapshot?, of volume: VolumeStatus,
-        withTimes: Bool = false, _ service: VolumeService, _ progress: ToolProgress
+        withKind: Bool = false, _ service: VolumeService, _ progress: ToolProgress
     ) {
-        self.withTimes = withTimes
+        self.withKind = withKind
         (self.snapshot, self.base, self.volume, self.service) = (snapshot, base, volume, service)
         reader = DifferenceReader(
             service: service, root: volume.volume.root,
@@ -53,7 +53,7 @@ package struct StreamSender: RecordSource {
             for case let held? in [base, snapshot] { try service.setHold(tag, on: held, true) }
         }
         let count = try describing("snapshot '\(snapshot.name)' of \(volume.path.name)") {
-            var (encoder, source) = (StreamEncoder(withTimes: withTimes), self)
+            var (encoder, source) = (StreamEncoder(), self)
             source.skip(to: start)
             while let record = try source.next() {
                 encoder.append(record)
@@ -131,7 +131,8 @@ package struct StreamSender: RecordSource {
         var header = StreamHeader(
             identity: snapshot.identity, base: base?.identity ?? 0, name: snapshot.name,
             root: difference.root, start: start)
-        if withTimes { header.origin = VolumeSnapshot.Origin(snapshot.kind, time: snapshot.taken) }
+        header.origin = VolumeSnapshot.Origin(
+            withKind ? snapshot.kind : .manual, time: snapshot.taken)
         ready = [.header(header)]
         if let base { metadata.append(try locations(of: difference, in: base.id)) }
         let inodes = difference.entries.reader { row -> StreamRecord? in

@@ -142,7 +142,7 @@ package struct VolumeReplicator {
         let before = try source.snapshots(of: volume)
         guard before.contains(where: { $0.id == snapshot.id }) else { return false }
         let sender = StreamSender(
-            snapshot, from: base, of: volume, withTimes: true, source, progress)
+            snapshot, from: base, of: volume, withKind: true, source, progress)
         var receiver = StreamReceiver(sender, into: mirror, isForced: isForced, target, progress)
         do {
             for case let held? in [base, snapshot] { try source.setHold(tag, on: held, true) }

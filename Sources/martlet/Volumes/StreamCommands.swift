@@ -23,7 +23,7 @@ struct SnapshotSend: ParsableCommand {
     var hold: String?
     @Option(help: "Omit the data before this position, which an interrupted receive has printed.")
     var resume: String?
-    @Flag(help: "Include the snapshot's time and kind. Older releases cannot read such a stream.")
+    @Flag(help: "Include the snapshot's kind, so that the mirror's schedule can expire it.")
     var withTimes = false
 
     mutating func run() throws {
@@ -42,8 +42,7 @@ struct SnapshotSend: ParsableCommand {
             let sender = StreamSender(
                 try service.snapshot(name, of: volume),
                 from: try from.map { try service.snapshot($0, of: volume) }, of: volume,
-                withTimes: withTimes, service,
-                progress)
+                withKind: withTimes, service, progress)
             let objects = try sender.send(from: start, holding: tag) {
                 (bytes) throws(MartletError) in
                 try bytes.withUnsafeBytes { bytes in
