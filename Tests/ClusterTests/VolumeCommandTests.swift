@@ -128,6 +128,7 @@ extension Cell {
             for line in [
                 "R /v/a/ -> /v/b/c/a/", "R /v/d/x -> /v/d/y", "- /v/gone/deep/f", "- /v/tofile",
                 "+ /v/tofile/", "M /v/patched", "M /v/regrown", "M /v/empty", "+ /v/again",
+                "M /v/linked", "M /v/tofile/third",
             ] {
                 #expect(lines.contains(line[...]), "\(line) in \(lines)")
             }

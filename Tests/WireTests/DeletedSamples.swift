@@ -37,6 +37,7 @@ extension Samples {
             .volume(.listings([name(), name()], after: number(), isWalk: flag())),
             .volume(.permissions([SnapshotObject(name(), name: bytes())], scope)),
             .volume(.hiddenChunks([name(), name()], from: number())),
+            .volume(.parents(name(), [name()], after: name())),
         ].map { MetadataQuery.read($0) }
     }
 

@@ -117,6 +117,11 @@ package struct SnapshotView: Sendable {
         return entries
     }
 
+    /// The directories that have a name of any of the inodes.
+    package func parents(of inodes: [InodeID]) -> Set<InodeID> {
+        Set(inodes.flatMap { version($0)?.parents ?? [] })
+    }
+
     /// One name of each inode; nil for the root. Scans each directory concerned once.
     package func places(of inodes: [InodeID]) -> [NamePlace?] {
         var children: [InodeID: Set<InodeID>] = [:]

@@ -139,6 +139,10 @@ struct VolumeReport {
             return .images(try SnapshotView(snapshot, of: tree).images(of: inodes))
         case .places(let snapshot, let inodes) where inodes.count <= VolumeQuery.page:
             return .places(try SnapshotView(snapshot, of: tree).places(of: inodes))
+        case .parents(let snapshot, let inodes, let last):
+            let all = try SnapshotView(snapshot, of: tree).parents(of: inodes)
+            return .inodes(
+                Array(all.filter { $0 > last }.sorted().prefix(VolumeQuery.page)), next: nil)
         default: throw .invalid
         }
     }

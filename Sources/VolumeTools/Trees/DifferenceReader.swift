@@ -174,19 +174,59 @@ struct DifferenceReader: Sendable {
     func ancestry(
         of inodes: SpillTable<Bool>, in snapshot: BarrierNumber, known: SpillTable<NamePlace>
     ) throws -> Ancestry {
-        let whole = DifferenceReader(
-            service: service, root: root, pair: SnapshotPair(old: nil, new: snapshot),
-            progress: progress)
         let search = NameSearch(below: root, page: VolumeQuery.page, progress) { wanted in
             guard case .places(let page) = try fileSystem.ask(.places(snapshot, wanted)),
                 page.count == wanted.count, !page.contains(nil)
             else { throw FileError.io }
             return page.compactMap { $0 }
         } list: { directory, body in
-            try whole.scanChangedNames(of: [directory]) { name in
-                if let inode = name.new { try body(inode, name.place) }
-            }
+            try list([directory], in: snapshot, body)
         }
         return Ancestry(try search.places(of: inodes, known: known))
+    }
+
+    private func list(
+        _ directories: [InodeID], in snapshot: BarrierNumber,
+        _ body: (InodeID, NamePlace) throws -> Void
+    ) throws {
+        let whole = DifferenceReader(
+            service: service, root: root, pair: SnapshotPair(old: nil, new: snapshot),
+            progress: progress)
+        try whole.scanChangedNames(of: directories) { name in
+            if let inode = name.new { try body(inode, name.place) }
+        }
+    }
+
+    /// Passes all names that the files have in the newer snapshot, and none if the leader runs
+    /// release 0.3.0. It lists each directory with such a name once.
+    func scanNames(of files: SpillTable<Bool>, _ body: (InodeID, NamePlace) throws -> Void) throws {
+        let directories = SpillTable<Bool>(service.spill)
+        do {
+            try files.scanBatches { rows in
+                for batch in rows.map(\.id).batches(of: VolumeQuery.page) {
+                    for directory in try parents(of: batch) {
+                        try directories.insert(directory, true)
+                    }
+                }
+            }
+        } catch FileError.notSupported {
+            return
+        }
+        try directories.scanBatches { rows in
+            try list(rows.map(\.id), in: pair.new) { inode, place in
+                if try files.contains(inode) { try body(inode, place) }
+            }
+        }
+    }
+
+    private func parents(of files: [InodeID]) throws -> [InodeID] {
+        var all: [InodeID] = []
+        while true {
+            let query = VolumeQuery.parents(
+                pair.new, files, after: all.last ?? InodeID(rawValue: 0))
+            guard case .inodes(let page, _) = try fileSystem.ask(query) else { throw FileError.io }
+            all += page
+            if page.count < VolumeQuery.page { return all }
+        }
     }
 }

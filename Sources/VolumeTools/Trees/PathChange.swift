@@ -70,6 +70,8 @@ private final class PathResolver {
     private let detached: SpillTable<NamePlace>
     private let attached: SpillTable<NamePlace>
     private let modified: SpillList<InodeID>
+    /// The names of the modified files that have several.
+    private let links: SpillList<InodeValue<NamePlace>>
     private var olds: Ancestry
     private var news: Ancestry
     private let changes: SpillList<PathChange>
@@ -78,7 +80,7 @@ private final class PathResolver {
         let (difference, space) = (try reader.difference(), reader.service.spill)
         reader.progress.begin("resolving paths")
         let (inOld, inNew) = (SpillTable<Bool>(space), SpillTable<Bool>(space))
-        let modified = SpillList<InodeID>(space)
+        let (modified, linked) = (SpillList<InodeID>(space), SpillTable<Bool>(space))
         try difference.names.scan { name in
             if name.old != nil { try inOld.insert(name.place.parent, true) }
             if name.new != nil { try inNew.insert(name.place.parent, true) }
@@ -87,7 +89,14 @@ private final class PathResolver {
             guard row.value.isModified else { return }
             try modified.append(row.id)
             try inNew.insert(row.id, true)
+            if row.value.hasHardLinks { try linked.insert(row.id, true) }
         }
+        let links = SpillList<InodeValue<NamePlace>>(space)
+        try reader.scanNames(of: linked) { id, place in
+            try links.append(InodeValue(id, place))
+            try inNew.insert(place.parent, true)
+        }
+        self.links = links
         (self.difference, self.top, self.modified) = (difference, top, modified)
         (progress, changes) = (reader.progress, SpillList(space))
         detached = try difference.places(of: \.old)
@@ -115,6 +124,10 @@ private final class PathResolver {
         try modified.scan { id in
             let place = try news.places[id]
             try add(.modified, id, place.map { try path($0, &news) } ?? top)
+        }
+        try links.scan { link in
+            guard try news.places[link.id] != link.value else { return }
+            try add(.modified, link.id, path(link.value, &news))
         }
         return changes
     }
@@ -158,6 +171,8 @@ private final class PathResolver {
 }
 
 extension TreeDifference.Entry {
+    fileprivate var hasHardLinks: Bool { kind != .directory && new?.attributes.links ?? 0 > 1 }
+
     /// A new name changes only the ctime. Moving data between layers does not even change that.
     fileprivate var isModified: Bool {
         guard let old, let new = new?.attributes else { return false }

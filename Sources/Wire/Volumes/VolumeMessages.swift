@@ -46,6 +46,8 @@ package enum VolumeQuery: Hashable, Coded {
     case images(BarrierNumber, [InodeID])
     /// One name of each inode. -> places
     case places(BarrierNumber, [InodeID])
+    /// One page of the directories that have a name of any of the inodes, ascending. -> inodes
+    case parents(BarrierNumber, [InodeID], after: InodeID)
     /// Work for a layer worker. `declined` lists its last merges that were not worth the copying,
     /// and its jobs for stripes that failed. -> jobs
     case jobs(declined: [LayerJob])
@@ -75,7 +77,7 @@ package enum VolumeQuery: Hashable, Coded {
         case .volumeAt: Feature.concurrentConversions.version
         case .sourceSettings: Feature.volumeNotes.version
         case .stripe, .storage, .undecodable: Feature.coding.version
-        case .permissions, .hiddenChunks: Feature.safeDefaults.version
+        case .permissions, .hiddenChunks, .parents: Feature.safeDefaults.version
         case .spaceWait: Feature.spaceReserve.version
         case .listings: Feature.snapshotListings.version
         case .shortfalls: Feature.goalChecks.version
@@ -123,6 +125,8 @@ package enum VolumeQuery: Hashable, Coded {
         case .undecodable(let first): writer.put(tag: 36, first)
         case .permissions(let objects, let scope): writer.put(tag: 40, objects, scope)
         case .hiddenChunks(let files, let first): writer.put(tag: 41, files, first)
+        case .parents(let snapshot, let inodes, let last):
+            writer.put(tag: 42, snapshot, inodes, last)
         case .listings(let directories, let cookie, let isWalk):
             writer.put(tag: 32, directories, cookie, isWalk)
         }
@@ -157,6 +161,8 @@ package enum VolumeQuery: Hashable, Coded {
         case 36: self = try .undecodable(from: reader.get())
         case 40: self = try .permissions(reader.get(atMost: Self.page), reader.get())
         case 41: self = try .hiddenChunks(reader.get(atMost: Self.page), from: reader.get())
+        case 42:
+            self = try .parents(reader.get(), reader.get(atMost: Self.page), after: reader.get())
         case let tag: throw .invalid(field: "volume query", value: UInt64(tag))
         }
     }

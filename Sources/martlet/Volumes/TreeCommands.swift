@@ -48,7 +48,7 @@ struct SnapshotDiff: ParsableCommand {
         commandName: "diff", abstract: "List the changes between two snapshots.",
         discussion: """
             Each line starts with + (added), - (removed), R (renamed) or M (new content or \
-            attributes). A modified file with hard links is listed under one of its names.
+            attributes).
             """)
 
     @Argument(help: "The volume.")
