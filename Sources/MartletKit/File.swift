@@ -43,7 +43,12 @@ public final class File: Sendable {
         self.connection = connection
     }
 
-    deinit { try? close(flushing: false) }
+    deinit {
+        do throws(MartletError) { try close() } catch {
+            // The connection has stored or reported the data when it was closed.
+            if error.errno != EBADF { Warnings.report("an unreferenced file: \(error.message)") }
+        }
+    }
 
     /// The current attributes. `name` is the name under which the file was opened.
     public func stat() throws(MartletError) -> FileInfo {
@@ -128,14 +133,12 @@ public final class File: Sendable {
     /// Makes the written data durable and visible to other clients, and closes the file.
     ///
     /// The file is closed even if the call throws. Closing twice does nothing. A file that is no
-    /// longer referenced closes itself; its data is then written in the background.
-    public func close() throws(MartletError) { try close(flushing: isWritable) }
-
-    private func close(flushing: Bool) throws(MartletError) {
+    /// longer referenced closes itself in the same way, and logs an error.
+    public func close() throws(MartletError) {
         guard state.close() else { return }
         try connection.use { () throws(MartletError) in
             defer { caller.fileSystem.release(handle) }
-            guard flushing else { return }
+            guard isWritable else { return }
             try attempt(path.text) { () throws(FileError) in try caller.fileSystem.flush(handle) }
         }
     }

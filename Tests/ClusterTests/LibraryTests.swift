@@ -119,6 +119,8 @@ private func withLibrary(mounted: Bool = false, _ body: (Cell, Library) throws -
         let hosts = (1...3).compactMap { cell.address(of: "master-\($0)") }
         let key = cell.path + "/cell.key"
         let library = try Library.connect(to: .hosts(hosts, keyFile: key), as: root)
+        try library.open("/dropped", [.write, .create]).write(Array("stored".utf8), at: 0)
+        #expect(try cell.martlet("cat", "/dropped").output == "stored")
         let file = try library.open("/unclosed", [.write, .create])
         try file.write(Array("kept".utf8), at: 0)
         try library.close()
