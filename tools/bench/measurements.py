@@ -53,6 +53,11 @@ COMMANDS = {
         *("copy_tree_cold", "dataset_other_j8", "create_shared_j8", "job_handoff"),
         *("locked_counter", "tree_other"),
     ),
+    "modes": compare(
+        "moosefs,ceph,martlet-waiting,martlet",
+        f"{DEPLOYED} --rounds 4",
+        *("untar", "create_in_root", "tree_other"),
+    ),
     "snapshots": compare("moosefs,martlet", DEPLOYED, "snapshot_tar", "snapshot_writes"),
     "tls": compare(
         "martlet-plain,martlet",

@@ -31,6 +31,13 @@ ONE_CLIENT: Rows = {
     "rand_write_4k": ("random writes of 4 KiB", "calls/s"),
     "sqlite_txn": ("SQLite transactions", "commits/s"),
 }
+MODES: Rows = {
+    "untar": ONE_CLIENT["untar"],
+    "rm_rf": ("removing that tree", "files/s"),
+    "create_in_root": ("creating files of 4 KiB in the top directory", "files/s"),
+    "chmod_other": ("changing the modes of the other client's tree", "files/s"),
+    "rm_other": SHARED["rm_other"],
+}
 SNAPSHOTS: Rows = {
     "snapshot_tar": ("archiving a snapshot", "files/s"),
     "snapshot_overwrite.first": ("the first overwrite of a block after a snapshot", "calls/s"),
@@ -119,6 +126,15 @@ def shared_files(readings: Readings) -> str:
             [", ".join(row), *medians(values, name, ["martlet", *RIVALS])]
             for name, row in rows.items()
         ),
+    )
+
+
+def modes(readings: Readings) -> str:
+    values = readings.compared("modes")
+    targets = ["martlet", "martlet-waiting", "moosefs", "ceph"]
+    return markdown(
+        ["workload", "`writeback`", "`nowriteback`", RIVALS["moosefs"], RIVALS["ceph"]],
+        ([", ".join(row), *medians(values, name, targets)] for name, row in MODES.items()),
     )
 
 
