@@ -34,6 +34,35 @@ extension MasterGroup {
 }
 
 @Suite struct LockTests {
+    @Test("A silent mount is replaced by one with its label only if that has its address too")
+    func namesakes() throws {
+        let (group, _, file) = try MasterGroup.withFile()
+        var seen = NodeSurroundings(space: DiskSpace(free: 1 << 40), connections: .init())
+        func mount(from host: String) throws -> SessionID {
+            let nonce = UInt64(100 + seen.clientHosts.count)
+            let opened = group.change(.none, 0, .openSession(nonce: nonce, label: "mount a:/mnt"))
+            guard case .session(let session, _)? = opened else { throw FileError.io }
+            seen.clientHosts[ConnectionID(rawValue: session.rawValue + 1)] = host
+            group.deliver(.surroundings(seen), to: try #require(group.leader))
+            _ = group.change(session, 1, .renewSession)
+            return session
+        }
+        func sessions() -> [SessionID] {
+            guard case .clients(let views)? = group.query(.admin(.clients(after: .none))) else {
+                return []
+            }
+            return views.map(\.session)
+        }
+        let silent = try mount(from: "10.0.0.1")
+        #expect(group.lock(silent, 2, FileLock(inode: file, flavour: .flock, owner: 7)) == nil)
+        _ = try mount(from: "10.0.0.2")
+        group.run(milliseconds: 33_000)
+        #expect(sessions() == [silent])
+        let successor = try mount(from: "10.0.0.1")
+        group.run(milliseconds: 3_000)
+        #expect(sessions() == [successor])
+    }
+
     @Test("A lock outlives its leader, and is free when its session is closed")
     func leaders() throws {
         let (group, sessions, file) = try MasterGroup.withFile()

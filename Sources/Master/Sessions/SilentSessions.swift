@@ -108,19 +108,26 @@ struct SilentSessions: Sendable {
     /// Decides the fate of the sessions beyond their term. Returns those that end, and those that
     /// are spared for the first time.
     mutating func review(
-        _ writers: FileWriters, _ context: MasterContext, hasRecalls: (SessionID) -> Bool
+        _ writers: FileWriters, hosts: [SessionID: String], _ context: MasterContext,
+        hasRecalls: (SessionID) -> Bool
     ) -> (ending: [SessionID], silent: [SessionID]) {
         let (table, tree) = (context.metadata.sessions, context.metadata.tree)
         needed = needed.filter { table.contains($0) || tree.locks.awaitingFence.contains($0) }
         let previous = Set(exchange(&spared, with: []))
         guard !table.expired(at: context.logTime).isEmpty else { return ([], []) }
         let views = table.views
-        // A mount point has one mount, so a newer session with the same label replaces the older.
-        let newest = Dictionary(views.map { ($0.label, $0.id) }) { $1 }
+        // A mount point has one mount, so a newer session there replaces the older. Cloned hosts
+        // have equal labels, and differ only in their addresses.
+        let namesakes = Dictionary(grouping: views, by: \.label)
+        func isReplaced(_ old: SessionView) -> Bool {
+            namesakes[old.label, default: []].contains {
+                $0.id > old.id && (hosts[old.id] == nil || hosts[old.id] == hosts[$0.id])
+            }
+        }
         var ending: [SessionID] = []
         for view in views where view.deadline <= context.logTime {
             let isUseful =
-                view.label.hasPrefix(ClientView.mountPrefix) && newest[view.label] == view.id
+                view.label.hasPrefix(ClientView.mountPrefix) && !isReplaced(view)
                 && Self.mayHideChanges(view.id, writers, tree)
             let isAffordable =
                 views.count <= Limits.sessions / 2 && !Self.holdsManyOrphans(view.id, tree)
@@ -170,7 +177,7 @@ extension Leader {
     @inline(never) mutating func tick(_ context: MasterContext) -> Command.Action {
         guard context.isEnabled(.safeDefaults) else { return .tick }
         var silent = self.silent
-        let (ending, new) = silent.review(sharing.writers, context) {
+        let (ending, new) = silent.review(sharing.writers, hosts: sessions.hosts, context) {
             hasRecalls(for: $0, context)
         }
         let untouched = silent.takeUntouched()
