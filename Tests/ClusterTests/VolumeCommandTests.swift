@@ -92,6 +92,7 @@ extension Cell {
             try cell.expect("m volume set /v --size 1K", 9, "already has")
             try cell.expect("m volume set /v --goal 9", 2, "--goal")
             try cell.expect("mkdir mnt/v/own; mv -T mnt/v/own mnt/v/.snapshots", 1, "not permitted")
+            try cell.expect("m mkdir /v/young; m mv /v/own /v/young/.snapshots", 7, "not permitted")
             try cell.expect(
                 "m mkdir -p $PWD/mnt/v; m snapshot list $PWD/mnt/v", 2, "through a mount")
             try cell.expect("m snapshot list /$PWD/mnt/v", 8, "volume")

@@ -39,7 +39,19 @@ extension FileSystem {
     /// Refuses the name of a volume's hidden directory. An entry with that name would pass for the
     /// snapshots. Other clients must be able to copy such entries of older trees.
     func checkNew(_ name: [UInt8], in parent: InodeID, _ deadline: Deadline) throws(FileError) {
-        guard isMount, mayNameSnapshots(name) else { return }
+        guard isMount else { return }
+        try refuseSnapshotName(name, in: parent, deadline)
+    }
+
+    /// The same check for a move that a user of another client asks for.
+    package func checkMove(to name: [UInt8], in parent: InodeID) throws(FileError) {
+        try refuseSnapshotName(name, in: parent, deadline(nil))
+    }
+
+    private func refuseSnapshotName(_ name: [UInt8], in parent: InodeID, _ deadline: Deadline)
+        throws(FileError)
+    {
+        guard mayNameSnapshots(name) else { return }
         let volume = try attributes(of: parent, deadline).volume
         guard volume != .none else { return }
         if try masters.ask(.snapshotDirectory(volume), deadline) == name { throw .notPermitted }

@@ -133,6 +133,7 @@ extension CallerContext {
                 // Moving a directory changes its entry `..`.
                 if moved.kind == .directory, parent != newParent { try require(.write, on: moved) }
             }
+            try fileSystem.checkMove(to: target.name, in: newParent)
             try fileSystem.rename(
                 parent, path.name, newParent, target.name, flags: replace ? [] : .noReplace)
         }
