@@ -65,8 +65,7 @@ extension CellEvent {
             "the session of client \(subject) (\(show(name))) was ended by the masters"
         case .clientRestarted: "client \(subject) (\(show(name))) was restarted"
         case .clientCrashed: "client \(subject) (\(show(name))) crashed and was replaced"
-        case .clientLostWrites:
-            "client \(subject) (\(show(name))) has lost writes; its log lists the files"
+        case .clientLostWrites: "client \(subject) (\(show(name))) has lost writes; see its log"
         case .clientEvicted: "client \(subject) was evicted"
         case .drained: "the drain of \(name) started"
         case .undrained: "the drain of \(name) was cancelled"
