@@ -139,12 +139,14 @@ import Testing
                 program: "clients.overwrite_until_error", cell.mount + "/file", turns)
             try eventually("the first client writes") { (Int(readText(turns)) ?? 0) > 10 }
             try network.cut(["client-1"], network.others("client-1"))
-            try eventually("its session expires", limit: 90) {
-                try !cell.martlet("client", "list").output.contains(":\(cell.mount) ")
+            func hasSession() throws -> Bool {
+                try cell.martlet("client", "list").output.contains(":\(cell.mount) ")
             }
+            try throughout(seconds: 35, "nobody needs its session to end", hasSession)
             #expect(writer.isRunning)
             let content = noise(1 << 20, seed: 13)
             try writeFile(reading + "/file", content, sync: true)
+            #expect(try !hasSession())
             try network.heal()
             #expect(try writer.wait(limit: 60).status == EIO)
             try eventually("its late writes are delivered or dropped", limit: 150) {
