@@ -29,19 +29,23 @@ let log: Target.Dependency = .product(name: "Logging", package: "swift-log")
 let arguments: Target.Dependency = .product(
     name: "ArgumentParser", package: "swift-argument-parser")
 
-func library(_ name: String) -> Target { .systemLibrary(name: name, path: "Sources/\(name)") }
+/// Places targets in a folder. The subfolder of a target has its name, unless it has a `path`.
+func folder(_ path: String, _ targets: Target...) -> [Target] {
+    for target in targets { target.path = path + "/" + (target.path ?? target.name) }
+    return targets
+}
+
+func library(_ name: String) -> Target { .systemLibrary(name: name) }
 
 func module(
     _ name: String, _ dependencies: Target.Dependency..., path: String? = nil,
     settings: [SwiftSetting] = []
 ) -> Target {
-    .target(
-        name: name, dependencies: dependencies, path: path ?? "Sources/\(name)",
-        swiftSettings: strict + settings)
+    .target(name: name, dependencies: dependencies, path: path, swiftSettings: strict + settings)
 }
 
 func program(
-    _ name: String, _ dependencies: Target.Dependency..., path: String,
+    _ name: String, _ dependencies: Target.Dependency..., path: String? = nil,
     files: [String] = [], settings: [SwiftSetting] = []
 ) -> Target {
     .executableTarget(
@@ -53,9 +57,189 @@ func program(
 func tests(_ name: String, _ dependencies: Target.Dependency..., optimized: Bool = false) -> Target
 {
     .testTarget(
-        name: name, dependencies: dependencies, path: "Tests/\(name)",
+        name: name, dependencies: dependencies,
         swiftSettings: strict + withoutDebugInfo + (optimized ? [] : unoptimized))
 }
+
+let folders: [[Target]] = [
+    // Each is a module map and a shim, without C files.
+    folder(
+        "Sources/Shared/CLibraries",
+        library("CFuse"),
+        library("CLZ4"),
+        library("CISAL"),
+        library("CCrypto"),
+        library("CExpat"),
+        library("CXXHash"),
+        library("CAIO")),
+    folder(
+        "Sources/Shared",
+        module("Base", "CISAL", "CCrypto", settings: inlinable),
+        module("Blocks", "Base", "CLZ4", "CISAL"),
+        module("Wire", "Base"),
+        module("Platform", "Base", settings: inlinable),
+        module(
+            "Transport", "Base", "Platform", "Wire", "CCrypto", log, nioCore, nioPosix, nioHTTP,
+            nioSSL)),
+    folder(
+        "Sources/Metadata",
+        module("FileTree", "Base"),
+        module("MasterState", "Base", "FileTree")),
+    folder(
+        "Sources/Servers/Runtime",
+        module("LogStore", "Base", "Blocks"),
+        module("DiskIO", "Base", "Platform", "LogStore", "CAIO", log),
+        module(
+            "Node", "Base", "Platform", "LogStore", "Wire", "DiskIO", "Transport", log, nioCore,
+            nioPosix)),
+    folder(
+        "Sources/Servers/Masters",
+        module("Consensus", "Base"),
+        module("Placement", "Base"),
+        module("Supervisor", "Base", "FileTree", "MasterState", "Placement", "Wire", deque),
+        module(
+            "Master", "Base", "Platform", "Consensus", "FileTree", "MasterState", "Placement",
+            "Supervisor", "Blocks", "LogStore", "Wire", "DiskIO", "Node", log, deque)),
+    folder(
+        "Sources/Servers/Chunks",
+        module("Replication", "Base", deque),
+        module(
+            "ChunkServer", "Base", "Platform", "Replication", "LogStore", "Wire", "DiskIO",
+            "Transport", "Node", log, deque)),
+    // The client's layers, from the bottom up.
+    folder(
+        "Sources/Client",
+        module("ClientPure", "Base", "FileTree", path: "Pure", settings: inlinable),
+        module(
+            "ClientSessions", "Base", "Platform", "Wire", "Transport", "ClientPure", log,
+            path: "Session", settings: inlinable),
+        module(
+            "ClientMetadata", "Base", "Platform", "FileTree", "Wire", "ClientPure",
+            "ClientSessions", log, path: "Metadata"),
+        module(
+            "ClientData", "Base", "Platform", "FileTree", "Blocks", "Wire", "Transport",
+            "ClientPure", "ClientSessions", "ClientMetadata", log, path: "Data"),
+        module(
+            "Client", "Base", "Platform", "FileTree", "Wire", "Transport", "ClientPure",
+            "ClientSessions", "ClientMetadata", "ClientData", log, path: "Files"),
+        module(
+            "ClientKernel", "Base", "Platform", "ClientPure", "ClientSessions", "ClientMetadata",
+            "ClientData", "Client", path: "Kernel"),
+        module(
+            "ClientAdmin", "Base", "Platform", "Wire", "ClientPure", "ClientSessions",
+            "ClientMetadata", "ClientData", "Client", path: "Admin", settings: unoptimized)),
+    folder(
+        "Sources/Frontends",
+        module(
+            "Mount", "Base", "Platform", "FileTree", "Wire", "Transport", "ClientSessions",
+            "ClientData", "Client", "ClientKernel", "CFuse", log),
+        module(
+            "MartletKit", "Base", "Platform", "FileTree", "Wire", "Transport", "ClientSessions",
+            "ClientData", "Client", log, settings: unoptimized),
+        module("S3Protocol", "Base", "CCrypto", "CISAL", "CExpat", "CXXHash"),
+        module(
+            "S3Gateway", "Base", "Platform", "FileTree", "Wire", "Transport", "ClientSessions",
+            "ClientData", "Client", "ClientAdmin", "MartletKit", "S3Protocol", log, deque, nioCore,
+            nioHTTP),
+        module(
+            "CSIDriver", "Base", "Platform", "Wire", "Transport", "ClientSessions", "Client",
+            "Mount", "MartletKit", "VolumeTools", "MartletAdmin", log, settings: unoptimized)),
+    folder(
+        "Sources/Operations",
+        module(
+            "LayerWorker", "Base", "Platform", "Blocks", "Wire", "ClientSessions", "ClientMetadata",
+            "ClientData", "Client", log),
+        module(
+            "VolumeTools", "Base", "Platform", "Wire", "ClientSessions", "ClientData", "Client",
+            "ClientAdmin", "MartletKit"),
+        module(
+            "MartletAdmin", "Base", "Platform", "Placement", "Wire", "Transport", "Node", "Master",
+            "MasterState", "Supervisor", "ClientSessions", "ClientData", "Client", "ClientAdmin",
+            "MartletKit", "VolumeTools", log, settings: unoptimized)),
+    // The Kubernetes driver's program is declared below.
+    folder(
+        "Sources/Programs",
+        program(
+            "martlet", "Base", "Platform", "LogStore", "Wire", "Transport", "Node", "Master",
+            "ChunkServer", "ClientSessions", "ClientData", "Client", "ClientAdmin", "LayerWorker",
+            "Mount", "MartletKit", "VolumeTools", "MartletAdmin", "S3Gateway", log, arguments,
+            files: ["Page/index.html", "Page/page.css", "Page/page.js"], settings: unoptimized)),
+    folder(
+        "tools" ,
+        program("simulate", "Base", "Simulation", log),
+        program("explore", "Base", "Exploration"),
+        program("workload", "Base"),
+        program("reconnect", "MartletKit"),
+        program("lossyfs", "CFuse")),
+    folder(
+        "tools",
+        program(
+            "bench", "Base", "Platform", "FileTree", "MasterState", "LogStore", "Wire", "DiskIO",
+            "Transport", "ClientSessions", "Client", "MartletKit", "DiskModel", "Simulation", log,
+            nioCore, nioPosix, path: "bench/micro")),
+    folder(
+        "Tests/Shared",
+        tests("BaseTests", "Base", optimized: true),
+        tests("BlocksTests", "Base", "Blocks", optimized: true),
+        tests("WireTests", "Base", "MasterState", "Wire"),
+        tests("TransportTests", "Base", "Wire", "Transport", nioCore, nioPosix, nioSSL)),
+    folder(
+        "Tests/Metadata",
+        tests("MasterStateTests", "Base", "FileTree", "MasterState")),
+    folder(
+        "Tests/Servers/Runtime",
+        tests("LogStoreTests", "Base", "LogStore", "DiskModel", optimized: true),
+        tests("DiskIOTests", "Base", "LogStore", "DiskIO", log, optimized: true),
+        tests("NodeTests", "Base", "LogStore", "Wire", "Transport", "Node", log)),
+    folder(
+        "Tests/Servers/Masters",
+        tests("ConsensusTests", "Base", "Consensus", optimized: true),
+        tests("PlacementTests", "Base", "Placement", optimized: true),
+        tests(
+            "MasterTests", "Base", "Consensus", "FileTree", "MasterState", "Placement", "LogStore",
+            "Wire", "Node", "Master", "Supervisor")),
+    folder(
+        "Tests/Servers/Chunks",
+        tests("ReplicationTests", "Base", "Replication", optimized: true),
+        tests("ChunkServerTests", "Base", "LogStore", "Wire", "Node", "ChunkServer", "DiskModel")),
+    folder(
+        "Tests/Client",
+        tests("ClientPureTests", "Base", "ClientPure", optimized: true),
+        tests(
+            "ClientTests", "Base", "Platform", "Wire", "Transport", "ClientSessions", "ClientData",
+            "Client", "ClientKernel", "ClientAdmin", "LayerWorker", nioCore, nioPosix)),
+    folder(
+        "Tests/Frontends",
+        tests("MountTests", "Base", "Mount"),
+        tests("S3ProtocolTests", "Base", "S3Protocol"),
+        tests("CSIDriverTests", "Base", "MartletKit", "CSIDriver")),
+    folder(
+        "Tests/Operations",
+        tests(
+            "MartletAdminTests", "Base", "Platform", "Placement", "Wire", "Transport", "Supervisor",
+            "MartletKit", "MartletAdmin", "VolumeTools"),
+        tests("VolumeToolsTests", "Base", "VolumeTools")),
+    folder(
+        "Tests/Programs",
+        tests("ClusterTests", "Base", "Platform", "Wire", "MartletKit", "CSIDriver")),
+    folder(
+        "Tests/Models",
+        module("DiskModel", "Base", "LogStore"),
+        module(
+            "Simulation", "Base", "Platform", "Consensus", "FileTree", "MasterState", "Replication",
+            "LogStore", "Wire", "Transport", "Node", "Master", "ChunkServer", "ClientSessions",
+            "ClientData", "Client", "ClientKernel", "ClientAdmin", "LayerWorker", "MartletKit",
+            "Supervisor", "VolumeTools", "DiskModel", "S3Protocol", "S3Gateway", "Blocks",
+            settings: withoutDebugInfo),
+        tests("SimulationTests", "Base", "LogStore", "DiskModel", "Simulation"),
+        module(
+            "Exploration", "Base", "Consensus", "MasterState", "Replication",
+            settings: withoutDebugInfo),
+        tests("ExplorationTests", "Base", "Exploration")),
+    folder(
+        "Tests",
+        tests("StyleTests", "Base", "Wire", optimized: true)),
+]
 
 let package = Package(
     name: "martlet",
@@ -73,149 +257,7 @@ let package = Package(
         .package(
             url: "https://github.com/apple/swift-argument-parser", .upToNextMinor(from: "1.8.0")),
     ],
-    targets: [
-        // System libraries: a module map and a shim, no C files.
-        library("CFuse"), library("CLZ4"), library("CISAL"), library("CCrypto"),
-        library("CExpat"), library("CXXHash"), library("CAIO"),
-
-        // Pure: value types without I/O, clock, randomness or locks.
-        module("Base", "CISAL", "CCrypto", settings: inlinable),
-        module("Consensus", "Base"),
-        module("FileTree", "Base"),
-        module("MasterState", "Base", "FileTree"),
-        module("Placement", "Base"),
-        module("Replication", "Base", deque),
-        module("Blocks", "Base", "CLZ4", "CISAL"),
-        module("Store", "Base", "Blocks"),
-        module("ClientPure", "Base", "FileTree", path: "Sources/Client/Pure", settings: inlinable),
-        module("Wire", "Base"),
-        module("Supervisor", "Base", "FileTree", "MasterState", "Placement", "Wire", deque),
-        module("S3Protocol", "Base", "CCrypto", "CISAL", "CExpat", "CXXHash"),
-
-        // I/O: threads, disks, sockets, and the event loop of a server.
-        module("Platform", "Base", settings: inlinable),
-        module("Storage", "Base", "Platform", "Store", "CAIO", log),
-        module(
-            "Transport", "Base", "Platform", "Wire", "CCrypto", log, nioCore, nioPosix, nioHTTP,
-            nioSSL),
-        module(
-            "Node", "Base", "Platform", "Store", "Wire", "Storage", "Transport", log, nioCore,
-            nioPosix),
-
-        // Roles.
-        module(
-            "Master", "Base", "Platform", "Consensus", "FileTree", "MasterState", "Placement",
-            "Supervisor", "Blocks", "Store", "Wire", "Storage", "Node", log, deque),
-        module(
-            "ChunkServer", "Base", "Platform", "Replication", "Store", "Wire", "Storage",
-            "Transport", "Node", log, deque),
-
-        // The client's layers, from the bottom up, and what runs on them.
-        module(
-            "ClientSessions", "Base", "Platform", "Wire", "Transport", "ClientPure", log,
-            path: "Sources/Client/Session", settings: inlinable),
-        module(
-            "ClientMetadata", "Base", "Platform", "FileTree", "Wire", "ClientPure",
-            "ClientSessions", log, path: "Sources/Client/Metadata"),
-        module(
-            "ClientData", "Base", "Platform", "FileTree", "Blocks", "Wire", "Transport",
-            "ClientPure", "ClientSessions", "ClientMetadata", log, path: "Sources/Client/Data"),
-        module(
-            "Client", "Base", "Platform", "FileTree", "Wire", "Transport", "ClientPure",
-            "ClientSessions", "ClientMetadata", "ClientData", log, path: "Sources/Client/Files"),
-        module(
-            "ClientKernel", "Base", "Platform", "ClientPure", "ClientSessions", "ClientMetadata",
-            "ClientData", "Client", path: "Sources/Client/Kernel"),
-        module(
-            "ClientAdmin", "Base", "Platform", "Wire", "ClientPure", "ClientSessions",
-            "ClientMetadata", "ClientData", "Client", path: "Sources/Client/Admin",
-            settings: unoptimized),
-        module(
-            "LayerWorker", "Base", "Platform", "Blocks", "Wire", "ClientSessions", "ClientMetadata",
-            "ClientData", "Client", log),
-        module(
-            "Mount", "Base", "Platform", "FileTree", "Wire", "Transport", "ClientSessions",
-            "ClientData", "Client", "ClientKernel", "CFuse", log),
-
-        // The public library, the operator commands, and the program.
-        module(
-            "MartletKit", "Base", "Platform", "FileTree", "Wire", "Transport", "ClientSessions",
-            "ClientData", "Client", log, settings: unoptimized),
-        module(
-            "VolumeTools", "Base", "Platform", "Wire", "ClientSessions", "ClientData", "Client",
-            "ClientAdmin", "MartletKit"),
-        module(
-            "S3Gateway", "Base", "Platform", "FileTree", "Wire", "Transport", "ClientSessions",
-            "ClientData", "Client", "ClientAdmin", "MartletKit", "S3Protocol", log, deque, nioCore,
-            nioHTTP),
-        module(
-            "MartletAdmin", "Base", "Platform", "Placement", "Wire", "Transport", "Node", "Master",
-            "MasterState", "Supervisor", "ClientSessions", "ClientData", "Client", "ClientAdmin",
-            "MartletKit", "VolumeTools", log, settings: unoptimized),
-        program(
-            "martlet", "Base", "Platform", "Store", "Wire", "Transport", "Node", "Master",
-            "ChunkServer", "ClientSessions", "ClientData", "Client", "ClientAdmin", "LayerWorker",
-            "Mount", "MartletKit", "VolumeTools", "MartletAdmin", "S3Gateway", log, arguments,
-            path: "Sources/martlet", files: ["Page/index.html", "Page/page.css", "Page/page.js"],
-            settings: unoptimized),
-
-        // The Kubernetes driver without gRPC. Its program is declared below.
-        module(
-            "CSIDriver", "Base", "Platform", "Wire", "Transport", "ClientSessions", "Client",
-            "Mount", "MartletKit", "VolumeTools", "MartletAdmin", log, settings: unoptimized),
-
-        // Test tools.
-        module("DiskModel", "Base", "Store", path: "Tests/DiskModel"),
-        module(
-            "Simulation", "Base", "Platform", "Consensus", "FileTree", "MasterState", "Replication",
-            "Store", "Wire", "Transport", "Node", "Master", "ChunkServer", "ClientSessions",
-            "ClientData", "Client", "ClientKernel", "ClientAdmin", "LayerWorker", "MartletKit",
-            "Supervisor", "VolumeTools", "DiskModel", "S3Protocol", "S3Gateway", "Blocks",
-            path: "Tests/Simulation", settings: withoutDebugInfo),
-        module(
-            "Exploration", "Base", "Consensus", "MasterState", "Replication",
-            path: "Tests/Exploration", settings: withoutDebugInfo),
-        program("simulate", "Base", "Simulation", log, path: "tools/simulate"),
-        program("explore", "Base", "Exploration", path: "tools/explore"),
-        program("workload", "Base", path: "tools/workload"),
-        program("reconnect", "MartletKit", path: "tools/reconnect"),
-        program("lossyfs", "CFuse", path: "tools/lossyfs"),
-        program(
-            "bench", "Base", "Platform", "FileTree", "MasterState", "Store", "Wire", "Storage",
-            "Transport", "ClientSessions", "Client", "MartletKit", "DiskModel", "Simulation", log,
-            nioCore, nioPosix, path: "tools/bench/micro"),
-
-        tests("BaseTests", "Base", optimized: true),
-        tests("BlocksTests", "Base", "Blocks", optimized: true),
-        tests("ClientPureTests", "Base", "ClientPure", optimized: true),
-        tests("ChunkServerTests", "Base", "Store", "Wire", "Node", "ChunkServer", "DiskModel"),
-        tests(
-            "ClientTests", "Base", "Platform", "Wire", "Transport", "ClientSessions", "ClientData",
-            "Client", "ClientKernel", "ClientAdmin", "LayerWorker", nioCore, nioPosix),
-        tests("ClusterTests", "Base", "Platform", "Wire", "MartletKit", "CSIDriver"),
-        tests("ConsensusTests", "Base", "Consensus", optimized: true),
-        tests("CSIDriverTests", "Base", "MartletKit", "CSIDriver"),
-        tests("ExplorationTests", "Base", "Exploration"),
-        tests(
-            "MartletAdminTests", "Base", "Platform", "Placement", "Wire", "Transport", "Supervisor",
-            "MartletKit", "MartletAdmin", "VolumeTools"),
-        tests("MasterStateTests", "Base", "FileTree", "MasterState"),
-        tests(
-            "MasterTests", "Base", "Consensus", "FileTree", "MasterState", "Placement", "Store",
-            "Wire", "Node", "Master", "Supervisor"),
-        tests("MountTests", "Base", "Mount"),
-        tests("NodeTests", "Base", "Store", "Wire", "Transport", "Node", log),
-        tests("PlacementTests", "Base", "Placement", optimized: true),
-        tests("ReplicationTests", "Base", "Replication", optimized: true),
-        tests("S3ProtocolTests", "Base", "S3Protocol"),
-        tests("SimulationTests", "Base", "Store", "DiskModel", "Simulation"),
-        tests("StorageTests", "Base", "Store", "Storage", log, optimized: true),
-        tests("StoreTests", "Base", "Store", "DiskModel", optimized: true),
-        tests("StyleTests", "Base", "Wire", optimized: true),
-        tests("TransportTests", "Base", "Wire", "Transport", nioCore, nioPosix, nioSSL),
-        tests("VolumeToolsTests", "Base", "VolumeTools"),
-        tests("WireTests", "Base", "MasterState", "Wire"),
-    ]
+    targets: folders.flatMap { $0 }
 )
 
 // gRPC brings Foundation and a second BoringSSL, so only a build that asks for it fetches it.
@@ -238,7 +280,7 @@ if Context.environment["MARTLET_CSI"]?.isEmpty == false {
     let driver = program(
         "martlet-csi", "Base", "Platform", "Wire", "Transport", "MartletKit", "MartletAdmin",
         "CSIDriver", log, arguments, grpc, grpcPosix, grpcProtobuf, protobuf,
-        path: "Sources/martlet-csi", settings: unoptimized)
+        path: "Sources/Programs/martlet-csi", settings: unoptimized)
     driver.exclude = ["Messages/csi.proto", "Messages/registration.proto"]
     package.targets.append(driver)
     package.products.append(.executable(name: "martlet-csi", targets: ["martlet-csi"]))
@@ -250,7 +292,7 @@ if let selected = Context.environment["MARTLET_TESTS"]?.split(separator: " "), !
 }
 
 // Module names must be unique among all packages of a program. As a dependency, Martlet therefore
-// builds `Storage` as `MartletStorage`, and so on. A user's `moduleAliases` cannot do this, because
+// builds `Client` as `MartletClient`, and so on. A user's `moduleAliases` cannot do this, because
 // they miss the modules that only the servers import. SwiftPM reads the manifest of a dependency
 // at "/" while it resolves versions, and then below "checkouts".
 let directories = Context.packageDirectory.split(separator: "/")

@@ -80,7 +80,7 @@ is_stale() { # is_stale STAMP: something is newer than the last build
 }
 
 # What the larger modules take of a whole build, in percent.
-declare -A SHARES=([ClientData]=4 [FileTree]=8 [Master]=7 [Store]=6 [NIOPosix]=6 [NIOCore]=5 [Supervisor]=5
+declare -A SHARES=([ClientData]=4 [FileTree]=8 [Master]=7 [LogStore]=6 [NIOPosix]=6 [NIOCore]=5 [Supervisor]=5
     [VolumeTools]=5 [Base]=5 [martlet]=4 [Wire]=4 [Placement]=3 [MasterState]=3 [ChunkServer]=3 [NIOSSL]=3
     [ClientPure]=2 [ClientSessions]=1 [ClientMetadata]=2 [Client]=2 [Transport]=2 [Mount]=2 [Replication]=2)
 

@@ -98,6 +98,10 @@ enum Repository {
             + files(in: ".ci") + single.compactMap(file)
     }
 
+    static func target(of file: TextFile) -> TargetDescription? {
+        targets.first { file.path.hasPrefix($0.path + "/") }
+    }
+
     /// All targets, from the dump that MARTLET_PACKAGE names, or else from the text. A dump lacks
     /// the targets that depend on a variable.
     static let targets: [TargetDescription] = {
@@ -119,26 +123,31 @@ enum Repository {
                 ($0.values.first as? [Any])?.first as? String
             }
             return TargetDescription(
-                name: name, path: target["path"] as? String ?? "Sources/\(name)",
+                name: name, path: target["path"] as? String ?? "",
                 dependencies: Set(dependencies))
         }
     }
 
-    /// Reads calls of `module`, `program`, `tests` and `library` as Package.swift writes them.
+    /// Reads the calls of `folder`, `module`, `program`, `tests` and `library` in Package.swift.
     private static func targets(text: [String]) -> [TargetDescription] {
-        let start = text.firstIndex { $0.hasSuffix("targets: [") } ?? 0
+        let start = text.firstIndex { $0.hasPrefix("let folders") } ?? 0
         let body = text[start...].filter { !$0.contains("//") }.joined(separator: " ")
-        let call = /\b(module|program|tests|library)\(([^()]*)\)/
+        let call = /\bfolder\(\s*"([^"]+)"|\b(?:module|program|tests|library)\(([^()]*)\)/
         let known = [
             "log": "Logging", "nioCore": "NIOCore", "nioPosix": "NIOPosix", "nioHTTP": "NIOHTTP1",
             "nioSSL": "NIOSSL", "deque": "DequeModule", "arguments": "ArgumentParser",
             "grpc": "GRPCCore", "grpcPosix": "GRPCNIOTransportHTTP2Posix",
             "grpcProtobuf": "GRPCProtobuf", "protobuf": "SwiftProtobuf",
         ]
-        return body.matches(of: call).map { match in
+        var folder = ""
+        return body.matches(of: call).compactMap { match in
+            guard let arguments = match.2 else {
+                folder = String(match.1 ?? "")
+                return nil
+            }
             var path: String?
             var names: [String] = []
-            for part in match.2.split(separator: ",") {
+            for part in arguments.split(separator: ",") {
                 let item = part.trimmingCharacters(in: .whitespaces)
                 let text = item.components(separatedBy: "\"")
                 if item.hasPrefix("path:") {
@@ -150,9 +159,9 @@ enum Repository {
                 }
             }
             let name = names.first ?? ""
-            let folder = match.1 == "tests" ? "Tests" : "Sources"
+            let isAbsolute = path?.hasPrefix("Sources/") == true
             return TargetDescription(
-                name: name, path: path ?? "\(folder)/\(name)",
+                name: name, path: (isAbsolute ? "" : folder + "/") + (path ?? name),
                 dependencies: Set(names.dropFirst()))
         }
     }

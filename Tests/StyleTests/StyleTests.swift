@@ -4,24 +4,23 @@ import Testing
 
 /// Modules that do no I/O, and so need nothing of the system.
 private let pureModules: Set<String> = [
-    "Base", "Consensus", "FileTree", "MasterState", "Placement", "Replication", "Blocks", "Store",
-    "Wire", "Master", "Supervisor", "ChunkServer", "S3Protocol",
+    "Base", "Consensus", "FileTree", "MasterState", "Placement", "Replication", "Blocks",
+    "LogStore", "Wire", "Master", "Supervisor", "ChunkServer", "S3Protocol", "ClientPure",
 ]
 /// The only files of these modules that connect a core to the system.
 private let shellFiles: Set<String> = [
-    "Sources/ChunkServer/ChunkServer.swift", "Sources/Master/MasterServer.swift",
-    "Sources/Master/Restore/MasterFolder.swift",
+    "Sources/Servers/Chunks/ChunkServer/ChunkServer.swift",
+    "Sources/Servers/Masters/Master/MasterServer.swift",
+    "Sources/Servers/Masters/Master/Restore/MasterFolder.swift",
 ]
 /// Who may speak to the system directly.
 private let systemModules: Set<String> = [
-    "Platform", "Storage", "Transport", "Node", "Mount", "MartletKit", "MartletAdmin",
+    "Platform", "DiskIO", "Transport", "Node", "Mount", "MartletKit", "MartletAdmin",
     "VolumeTools", "martlet", "CSIDriver", "martlet-csi", "S3Gateway",
 ]
 
 private func isPure(_ file: TextFile) -> Bool {
-    let parts = file.path.split(separator: "/").map(String.init)
-    let isListed = pureModules.contains(parts[1]) || file.path.hasPrefix("Sources/Client/Pure/")
-    return isListed && !shellFiles.contains(file.path)
+    pureModules.contains(Repository.target(of: file)?.name ?? "") && !shellFiles.contains(file.path)
 }
 
 private func imports(_ file: TextFile) -> [String] {
@@ -71,11 +70,7 @@ func importsAreDeclared() {
 
 @Test("Every Swift file belongs to a target")
 func filesHaveTargets() {
-    let folders = Repository.targets.map { $0.path + "/" }
-    expectNone(
-        Repository.swift.map(\.path).filter { path in
-            !folders.contains { path.hasPrefix($0) }
-        })
+    expectNone(Repository.swift.filter { Repository.target(of: $0) == nil }.map(\.path))
 }
 
 @Test("Foundation is nowhere in Sources")
@@ -97,7 +92,7 @@ func pureCode() {
         #/
         \bclass\b | \basync\b | \bawait\b | \bactor\b | import\ Glibc | \bDate\( | SystemRandom
         | \bMutex\b | \bAtomic< | \bTask\s*[.{(] | ContinuousClock | SuspendingClock | UUID\(
-        | import\ (?:Platform|Storage|Transport)\b
+        | import\ (?:Platform|DiskIO|Transport)\b
         /#
     expectNone(shellFiles.filter { Repository.file($0) == nil })
     expectNone(places(Repository.sources.filter(isPure)) { $0.contains(banned) })
@@ -106,7 +101,7 @@ func pureCode() {
 @Test("Pure code decides nothing with floating point (T3)")
 func noFloats() {
     // Intervals turn into seconds for people in Base, and JSON prints them. It reads only integers.
-    let exempt = ["Sources/Base/Core/Instant.swift", "Sources/Base/Core/JSON.swift"]
+    let exempt = ["Sources/Shared/Base/Core/Instant.swift", "Sources/Shared/Base/Core/JSON.swift"]
     let files = Repository.sources.filter { isPure($0) && !exempt.contains($0.path) }
     expectNone(
         places(files) {
@@ -209,12 +204,13 @@ func bannedWords() {
 @Test("Cluster and client tests wait for conditions, and never for a time")
 func noSleeps() {
     let tests = Repository.tests.filter { file in
-        ["Tests/ClusterTests/", "Tests/ClientTests/"].contains(where: file.path.hasPrefix)
+        ["Tests/Programs/ClusterTests/", "Tests/Client/ClientTests/"].contains(
+            where: file.path.hasPrefix)
             && file.name != "Waiting.swift"
     }
     expectNone(places(tests) { $0.mentions("sleep(") })
     // The loads of mount restarts pace themselves.
-    let programs = Repository.files(in: "Tests/Programs").filter {
+    let programs = Repository.files(in: "Tests/Programs/Scripts").filter {
         !["support.py", "loads.py"].contains($0.name)
     }
     expectNone(places(programs) { $0.mentions("sleep(") })
@@ -242,7 +238,7 @@ func rules() {
 
 @Test("Only MartletKit is public, and tests see what other modules see")
 func nothingPublic() {
-    let others = Repository.swift.filter { !$0.path.hasPrefix("Sources/MartletKit/") }
+    let others = Repository.swift.filter { !$0.path.hasPrefix("Sources/Frontends/MartletKit/") }
     expectNone(
         places(others) {
             $0.mentions("public", "open")

@@ -10,7 +10,7 @@ from testing.jobs import PROGRAMS, Job, Load, Need, Stage
 # The name of each rival's target, and of its product.
 RIVALS = {"moosefs": "MooseFS", "gluster": "GlusterFS", "ceph": "CephFS"}
 # What determines the measured programs.
-SOURCES = (*swift.PRODUCT, "Tests/Simulation", "Tests/DiskModel", "tools/bench/micro")
+SOURCES = (*swift.PRODUCT, "Tests/Models/Simulation", "Tests/Models/DiskModel", "tools/bench/micro")
 BENCH = f"{PROGRAMS}/bench"
 # The stage does not install these, because their packages start services.
 PACKAGES = {
@@ -31,7 +31,7 @@ def compare(targets: str, options: str, *workloads: str) -> str:
 def pauses(*cases: str) -> str:
     return f"""export MARTLET_CELL=$TMPDIR/cell
         "$MARTLET" up "$MARTLET_CELL" >/dev/null
-        {"; ".join(f"python3 Tests/Programs/run.py loads.{case}" for case in cases)}
+        {"; ".join(f"python3 Tests/Programs/Scripts/run.py loads.{case}" for case in cases)}
         "$MARTLET" down "$MARTLET_CELL" --destroy"""
 
 

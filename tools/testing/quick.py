@@ -1,6 +1,5 @@
 """tools/test --quick: lint of the changed files, and a build of only the tests that it runs."""
 
-import re
 import subprocess
 import sys
 
@@ -32,7 +31,8 @@ def stage(names: list[str]) -> Stage:
                 f"martlet: the stage ci has no test '{name}'; the folders in Tests name the modules"
             )
     if not names:
-        folders = {match[1] for f in files if (match := re.match(r"(?:Sources|Tests)/(\w+)/", f))}
+        paths = [file for file in files if file.startswith(("Sources/", "Tests/"))]
+        folders = {folder for path in paths for folder in path.split("/")[1:-1]}
         names = [name for name in folders if not name.startswith(("Cluster", "Simulation"))]
     chosen = {test for name in names for test in select(name)} or set(select("Style"))
     modules = sorted({test.module for test in chosen})

@@ -183,7 +183,7 @@ def kubernetes() -> Iterator[Job]:
             Load.ALONE,
             *("env", f"MARTLET_CSI_PROGRAM={PROGRAMS}/martlet-csi"),
             *("tools/check-kubernetes", *words),
-            reads=["Sources/martlet-csi", *(f"tools/{tool}" for tool in tools)],
+            reads=["Sources/Programs/martlet-csi", *(f"tools/{tool}" for tool in tools)],
             # Package.swift declares the driver only with MARTLET_CSI.
             builds=[MARTLET, build("martlet-csi", "MARTLET_CSI=1")],
         )

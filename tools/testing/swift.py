@@ -20,35 +20,38 @@ def within(folder: str, but: Sequence[str]) -> tuple[str, ...]:
 
 
 PRODUCT = (
-    *within("Sources", but=["martlet-csi"]),
+    *within("Sources", but=["Programs"]),
+    "Sources/Programs/martlet",
     *("Package.swift", "tools/build", "tools/compilers"),
 )
 MANUAL = ("README.md", "docs")
 EVERYTHING = (*MANUAL, "Package.swift", ".swift-format", ".ci", "Sources", "Tests", "tools")
-SIMULATOR = ("Tests/Simulation", "Tests/DiskModel", "tools/simulate")
+SIMULATOR = ("Tests/Models/Simulation", "Tests/Models/DiskModel", "tools/simulate")
 # What tests read besides PRODUCT and their own sources.
-UNIT_TESTS_READ = (*SIMULATOR, "Tests/Exploration", "Tests/Vectors")
+UNIT_TESTS_READ = (*SIMULATOR, "Tests/Models/Exploration", "Tests/Shared/Vectors")
 CLUSTER_TESTS_READ = (
-    *("Tests/Programs/run.py", "Tests/Programs/support.py"),
-    *("Tests/Released", "Tests/S3", "tools/bench/s3_client.py"),
+    *("Tests/Programs/Scripts/run.py", "Tests/Programs/Scripts/support.py"),
+    *("Tests/Programs/Released", "Tests/Programs/S3", "tools/bench/s3_client.py"),
     *("tools/lossyfs", "tools/reconnect", "tools/workload", "tools/monitoring"),
     *("tools/check-alike", "tools/check-coherence", "tools/concurrency.py", "tools/shrinking.py"),
     *("tools/check-volumes", "tools/volume_model"),
 )
 ALSO_READ = {
     "StyleTests": EVERYTHING,
-    "ClusterTests.CapacityTests": ("Tests/Programs/counters.c",),
-    "ClusterTests.S3Tests": ("Tests/Programs/mounts.py",),
+    "ClusterTests.CapacityTests": ("Tests/Programs/Scripts/counters.c",),
+    "ClusterTests.S3Tests": ("Tests/Programs/Scripts/mounts.py",),
     "ClusterTests.TutorialTests": ("docs/start/TUTORIAL.md", "docs/operating/FAILOVER.md"),
 }
 
+# The folder of each module of tests.
+FOLDERS = {path.name: str(path.relative_to(ROOT)) for path in ROOT.glob("Tests/**/?*Tests")}
 CLUSTER = "ClusterTests"
 WAITING_MODULES = {
     CLUSTER,
     "ClientTests",
     "MountTests",
     "NodeTests",
-    "StorageTests",
+    "DiskIOTests",
     "TransportTests",
 }
 TIMED_SUITES = re.compile(r"ClusterTests\.(Scenario\w+|FailoverTests)")
@@ -79,8 +82,8 @@ class Test:
 
 
 def find_tests() -> Iterator[Test]:
-    for file in sorted(ROOT.glob("Tests/*Tests/**/*.swift")):
-        module, suite = file.relative_to(ROOT).parts[1], ""
+    for file in sorted(path for f in FOLDERS.values() for path in (ROOT / f).rglob("*.swift")):
+        module, suite = next(p for p in file.relative_to(ROOT).parts if p in FOLDERS), ""
         for part in re.split(r"^(?= *@Test\b)", file.read_text(), flags=re.M):
             if match := re.match(r"( *)@Test\b.*?\bfunc (\w+)[(<]", part, re.S):
                 yield Test(
@@ -124,7 +127,7 @@ def with_programs(file: str) -> tuple[str, ...]:
     for path in files:
         pattern = r"^(?:from|import) (\w+)" if path.endswith(".py") else r'"(\w+)\.'
         for module in sorted(set(re.findall(pattern, (ROOT / path).read_text(), re.M))):
-            program = f"Tests/Programs/{module}.py"
+            program = f"Tests/Programs/Scripts/{module}.py"
             if program not in files and (ROOT / program).exists():
                 files.append(program)
     return tuple(files)
@@ -133,7 +136,7 @@ def with_programs(file: str) -> tuple[str, ...]:
 @cache
 def shared_files() -> list[str]:
     """The files of the cluster tests that declare something besides a suite and private code."""
-    files = within(f"Tests/{CLUSTER}", but=[])
+    files = within(FOLDERS[CLUSTER], but=[])
     declaration = re.compile(r"^(?!import |private |@Suite)[@a-z]", re.M)
     return [file for file in files if declaration.search((ROOT / file).read_text())]
 
@@ -144,7 +147,7 @@ def reads(tests: Sequence[Test]) -> tuple[str, ...]:
     names = sorted({module, *(test.group for test in tests)})
     paths = [*PRODUCT, *(path for name in names for path in ALSO_READ.get(name, ()))]
     if module != CLUSTER:
-        return (*paths, f"Tests/{module}", *UNIT_TESTS_READ)
+        return (*paths, FOLDERS[module], *UNIT_TESTS_READ)
     files = sorted({*shared_files(), *(test.file for test in tests)})
     return (*paths, *CLUSTER_TESTS_READ, *(path for file in files for path in with_programs(file)))
 

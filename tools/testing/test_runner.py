@@ -226,7 +226,7 @@ class TableTests(unittest.TestCase):
         self.assertFalse({"LookupTests.swift", "lookups.py"} & names)
 
     def test_every_test_program_is_an_input_of_a_job(self) -> None:
-        programs = set(swift.within("Tests/Programs", but=["__pycache__"]))
+        programs = set(swift.within("Tests/Programs/Scripts", but=["__pycache__"]))
         self.assertEqual(programs - {path for _, job in self.jobs for path in job.reads}, set())
 
     def test_no_test_uses_the_link_that_builds_replace(self) -> None:

@@ -8,7 +8,7 @@
 import Base
 import DiskModel
 import Glibc
-import Store
+import LogStore
 
 enum HardDiskStart {
     private static let configuration = StoreConfiguration(

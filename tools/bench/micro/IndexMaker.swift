@@ -2,7 +2,7 @@
 
 import Base
 import Glibc
-import Store
+import LogStore
 
 /// See the head of this file.
 struct IndexMaker {

@@ -8,11 +8,11 @@
 // With --hard-disk in place of DIR, it runs `HardDiskStart` instead.
 
 import Base
+import DiskIO
 import Glibc
+import LogStore
 import Logging
 import Platform
-import Storage
-import Store
 
 /// See the head of this file.
 struct StoreStart {
