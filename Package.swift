@@ -165,7 +165,7 @@ let folders: [[Target]] = [
             "Mount", "MartletKit", "VolumeTools", "MartletAdmin", "S3Gateway", log, arguments,
             files: ["Page/index.html", "Page/page.css", "Page/page.js"], settings: unoptimized)),
     folder(
-        "tools" ,
+        "tools/testing",
         program("simulate", "Base", "Simulation", log),
         program("explore", "Base", "Exploration"),
         program("workload", "Base"),

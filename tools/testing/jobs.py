@@ -53,7 +53,7 @@ class Stage:
     jobs: tuple[Job, ...]
     # What tools/test cannot install.
     needs: tuple[Need, ...] = ()
-    # Shell commands that install the rest, with the functions of tools/prepare.sh.
+    # Shell commands that install the rest, with the functions of tools/building/prepare.sh.
     installs: tuple[str, ...] = ()
 
     def lacks(self) -> list[str]:

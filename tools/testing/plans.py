@@ -62,7 +62,8 @@ def lock() -> IO[str]:
 
 def prepare(script: str) -> bool:
     """The functions of prepare.sh print the cause of a failure."""
-    return subprocess.run(["bash", "-c", f"source tools/prepare.sh; {script}"]).returncode == 0
+    command = ["bash", "-c", f"source tools/building/prepare.sh; {script}"]
+    return subprocess.run(command).returncode == 0
 
 
 def environment() -> dict[str, str]:

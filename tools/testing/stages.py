@@ -72,8 +72,8 @@ def lint() -> Iterator[Job]:
     formatted = "Package.swift Sources Tests tools"
     for name, command in {
         "format": f"swift format lint --strict --recursive --parallel {formatted}",
-        "scripts": "tools/check-scripts",
-        "patches": "tools/check-mutants --apply-only",
+        "scripts": "tools/checks/check-scripts",
+        "patches": "tools/checks/check-mutants --apply-only",
     }.items():
         files = tuple(path for path in EVERYTHING if path not in MANUAL)
         yield Job(f"lint.{name}", tuple(command.split()), Load.WAITING, files)
@@ -144,29 +144,30 @@ def is_long(test: Test) -> bool:
 def upgrades() -> Iterator[Job]:
     tests = [test for test in TESTS if test.find(UPGRADE)]
     for commit in ROLLING_RELEASES:
-        release = Job(f"release {commit}", ("tools/release", commit), Load.BUILD)
+        release = Job(f"release {commit}", ("tools/testing/release", commit), Load.BUILD)
         job = tests_job(commit, tests, f"MARTLET_OLDER={commit}", builds=(swift.BUNDLE, release))
-        yield replace(job, reads=(*job.reads, "tools/release"))
+        yield replace(job, reads=(*job.reads, "tools/testing/release"))
 
 
 def page() -> Iterator[Job]:
-    command = ("/usr/bin/python3", "tools/check-page", ".build/page")
-    job = script("browser", Load.ALONE, *command, reads=["tools/check-page"], builds=[MARTLET])
+    tool = "tools/checks/check-page"
+    command = ("/usr/bin/python3", tool, ".build/page")
+    job = script("browser", Load.ALONE, *command, reads=[tool], builds=[MARTLET])
     yield replace(job, starts_cells=True)
 
 
 def package() -> Iterator[Job]:
-    tool = "tools/check-padding"
+    tool = "tools/checks/check-padding"
     program = f"{PROGRAMS}/martlet"
     yield script("padding", Load.CPU_BOUND, tool, program, reads=[tool], builds=[MARTLET])
     making = shell("rm -rf .build/package; tools/package .build/package")
     yield script(
         "hosts",
         Load.ALONE,
-        *shell("exec tools/check-package .build/package/*.deb"),
+        *shell("exec tools/checks/check-package .build/package/*.deb"),
         reads=[
             *(*MANUAL, "LICENSE", *swift.within("tools/packaging", but=["chart"])),
-            *(f"tools/{name}" for name in ("check-package", "package", "install", "monitoring")),
+            *("tools/checks/check-package", "tools/package", "tools/install", "tools/monitoring"),
             *("tools/manual/links", "tools/README.md", "tools/bench/README.md"),
         ],
         builds=[Job("package", making, Load.BUILD, builds=(MARTLET,))],
@@ -175,14 +176,14 @@ def package() -> Iterator[Job]:
 
 def kubernetes() -> Iterator[Job]:
     """Each group of tests gets a new cluster."""
-    tools = ("check-kubernetes", "kube", "image", "oci.py", "packaging/chart")
+    tools = ("checks/check-kubernetes", "checks/kube", "image", "building", "packaging/chart")
     groups = {name: [name] for name in ("features", "hazards", "release", "gateways", "nodes")}
     for name, words in (groups | {"ipv6": ["--ipv6", "shared-volume", "s3-beside-pods"]}).items():
         yield script(
             name,
             Load.ALONE,
             *("env", f"MARTLET_CSI_PROGRAM={PROGRAMS}/martlet-csi"),
-            *("tools/check-kubernetes", *words),
+            *("tools/checks/check-kubernetes", *words),
             reads=["Sources/Programs/martlet-csi", *(f"tools/{tool}" for tool in tools)],
             # Package.swift declares the driver only with MARTLET_CSI.
             builds=[MARTLET, build("martlet-csi", "MARTLET_CSI=1")],
@@ -190,7 +191,7 @@ def kubernetes() -> Iterator[Job]:
 
 
 def library() -> Iterator[Job]:
-    tool = "tools/check-library"
+    tool = "tools/checks/check-library"
     example = Job("library", (tool, "--build"), Load.BUILD)
     job = script("example", Load.WAITING, tool, reads=[tool], builds=[MARTLET, example])
     yield replace(job, starts_cells=True)
@@ -204,7 +205,7 @@ def reads_of(prefix: str) -> tuple[str, ...]:
 
 
 def mutants() -> Iterator[Job]:
-    tool = "tools/check-mutants"
+    tool = "tools/checks/check-mutants"
     combined = Job("mutants", (tool, "--build"), Load.BUILD)
     for patch in sorted(ROOT.glob("Tests/Mutants/*.patch")):
         checks = "".join(re.findall(r"^Caught by: (.*)", patch.read_text(), re.M)).split(", ")
@@ -225,7 +226,7 @@ def ci(tree: Tree) -> Iterator[Job]:
     seeds = short_tests(filter(is_seed, TESTS))
     yield from sample(seeds, (len(seeds) + 1) // 2, tree)
     yield from sample(short_scenarios(), 2, tree)
-    for program, sources in ("explore", "tools/explore"), ("bench", "tools/bench/micro"):
+    for program, sources in ("explore", "tools/testing/explore"), ("bench", "tools/bench/micro"):
         reads = (*PRODUCT, *swift.UNIT_TESTS_READ, sources)
         yield replace(build(program), name=f"build.{program}", reads=reads)
 

@@ -22,19 +22,20 @@ def within(folder: str, but: Sequence[str]) -> tuple[str, ...]:
 PRODUCT = (
     *within("Sources", but=["Programs"]),
     "Sources/Programs/martlet",
-    *("Package.swift", "tools/build", "tools/compilers"),
+    *("Package.swift", "tools/build", "tools/building/compilers"),
 )
 MANUAL = ("README.md", "docs")
 EVERYTHING = (*MANUAL, "Package.swift", ".swift-format", ".ci", "Sources", "Tests", "tools")
-SIMULATOR = ("Tests/Models/Simulation", "Tests/Models/DiskModel", "tools/simulate")
+SIMULATOR = ("Tests/Models/Simulation", "Tests/Models/DiskModel", "tools/testing/simulate")
 # What tests read besides PRODUCT and their own sources.
 UNIT_TESTS_READ = (*SIMULATOR, "Tests/Models/Exploration", "Tests/Shared/Vectors")
 CLUSTER_TESTS_READ = (
     *("Tests/Programs/Scripts/run.py", "Tests/Programs/Scripts/support.py"),
-    *("Tests/Programs/Released", "Tests/Programs/S3", "tools/bench/s3_client.py"),
-    *("tools/lossyfs", "tools/reconnect", "tools/workload", "tools/monitoring"),
-    *("tools/check-alike", "tools/check-coherence", "tools/concurrency.py", "tools/shrinking.py"),
-    *("tools/check-volumes", "tools/volume_model"),
+    *("Tests/Programs/Released", "Tests/Programs/S3", "tools/bench/lib/s3_client.py"),
+    *(f"tools/testing/{name}" for name in ("lossyfs", "reconnect", "workload")),
+    *(f"tools/checks/check-{name}" for name in ("alike", "coherence", "volumes")),
+    *(f"tools/checks/{name}" for name in ("concurrency.py", "shrinking.py", "volume_model")),
+    "tools/monitoring",
 )
 ALSO_READ = {
     "StyleTests": EVERYTHING,

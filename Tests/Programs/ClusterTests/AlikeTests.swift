@@ -5,7 +5,7 @@ import Glibc
 import Testing
 
 @Suite(.serialized) struct AlikeTests {
-    private static let tool = sources + "/tools/check-alike"
+    private static let tool = sources + "/tools/checks/check-alike"
 
     private func start(_ seed: Int, _ steps: Int, _ places: [String]) throws -> Running {
         try Running([Self.tool, "\(seed)", "\(steps)"] + places)
@@ -50,7 +50,9 @@ import Testing
             let others = [cell.folder + "/second", cell.folder + "/third"]
             for point in others { try cell.mount(point) }
             let count = Scenario.isFull ? 160 : 16
-            let command = [sources + "/tools/check-coherence", "--count", "\(count)", cell.folder]
+            let command = [
+                sources + "/tools/checks/check-coherence", "--count", "\(count)", cell.folder,
+            ]
             let outcome = try Running(command + [cell.mount] + others).wait(limit: 900)
             #expect(outcome.status == 0, "\(outcome.output)\(outcome.errors)")
         }
@@ -62,7 +64,8 @@ import Testing
             let second = try cell.mountSecond()
             let seconds = Scenario.isFull ? "90" : "6"
             let delays = try ["mount", "mount-2"].map { "--delay=\(try cell.pid($0))" }
-            let command = [sources + "/tools/check-coherence", "--concurrent", seconds] + delays
+            let command =
+                [sources + "/tools/checks/check-coherence", "--concurrent", seconds] + delays
             let outcome = try Running(command + [cell.folder, cell.mount, second]).wait(limit: 300)
             #expect(outcome.status == 0, "\(outcome.output)\(outcome.errors)")
         }

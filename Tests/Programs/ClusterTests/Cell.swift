@@ -213,7 +213,7 @@ final class Cell {
         for member in members { try signal(member, SIGCONT) }
     }
 
-    /// Restarts members on disks that can be made to fail (tools/lossyfs).
+    /// Restarts members on disks that can be made to fail (tools/testing/lossyfs).
     func makeLossy(_ members: [String]) throws {
         try moveDisks(of: members, startLossy)
     }
@@ -233,7 +233,7 @@ final class Cell {
         }
     }
     /// Restarts a member on a disk of 4 GiB of which a part exists, in its folder `device`: a file
-    /// with holes is a device with a file system. `isCached`: tools/lossyfs is on top, which writes
+    /// with holes is a device with a file system. `isCached`: lossyfs is on top, which writes
     /// through the page cache.
     func makeOverbooked(_ member: String, isCached: Bool) throws {
         let device = "\(path)/\(member)/device"

@@ -39,7 +39,7 @@ import Testing
         try cell.mount(newer)
         for seed in 1...4 {
             let places = ["\(cell.folder)/local-\(seed)", "\(older)/\(seed),\(newer)/\(seed)"]
-            try run([sources + "/tools/check-alike", "\(seed)", "700"] + places, limit: 600)
+            try run([sources + "/tools/checks/check-alike", "\(seed)", "700"] + places, limit: 600)
         }
         try run(["bash", "-ec", Self.turns], environment: ["A": older, "B": newer], limit: 600)
     }
@@ -65,7 +65,7 @@ import Testing
         "From an older release to this one, server by server: one short stall each",
         .enabled(if: !Scenario.older.isEmpty), arguments: Scenario.older)
     func upgrade(from release: String) throws {
-        let built = try run([sources + "/tools/release", release], limit: 3_600)
+        let built = try run([sources + "/tools/testing/release", release], limit: 3_600)
         let older = String(built.output.dropLast())
         try Scenario.run("UPGRADE", program: older) { scenario in
             let cell = scenario.cell

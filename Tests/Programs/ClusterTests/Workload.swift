@@ -1,4 +1,4 @@
-// The process of tools/workload: a writer and a reader whose stalls are measured and whose every
+// The program `workload`: a writer and a reader whose stalls are measured and whose every
 // byte is checked, or a storm of changes of names.
 
 import Glibc

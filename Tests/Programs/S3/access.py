@@ -6,7 +6,7 @@ import re
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 
-from s3_client import Client
+from lib.s3_client import Client
 from stage import CELL, MIB, OWNER, equal, eventually, martlet, noise, quick, refused, run
 
 DENIED = (403, "AccessDenied")

@@ -4,7 +4,7 @@ import socket
 import time
 
 from digests import ALGORITHMS, checksum, etag
-from s3_client import ALGORITHM, Client, Key, Signer, sha256
+from lib.s3_client import ALGORITHM, Client, Key, Signer, sha256
 from stage import MIB, equal, noise, quick, refused
 
 SIGNED = "STREAMING-AWS4-HMAC-SHA256-PAYLOAD"

@@ -12,7 +12,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from clients import AWS
-from s3_client import Client, Connection, Key, Request
+from lib.s3_client import Client, Connection, Key, Request
 from stage import (
     CELL,
     MIB,

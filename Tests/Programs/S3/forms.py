@@ -8,7 +8,7 @@ from urllib.parse import parse_qs, urlsplit
 
 from clients import boto_client
 from digests import etag
-from s3_client import Signer
+from lib.s3_client import Signer
 from stage import MIB, equal, martlet, noise, quick, refused
 
 TYPE = {"content-type": "multipart/form-data; boundary=edge"}

@@ -3,7 +3,7 @@
 import os
 import shutil
 
-from s3_client import Client
+from lib.s3_client import Client
 from stage import OWNER, UPLOADS, equal, eventually, martlet, quick, refused, run
 
 PAST = "<Expiration><Date>2020-01-01T00:00:00Z</Date></Expiration>"

@@ -6,7 +6,7 @@ from contextlib import nullcontext, suppress
 from urllib.parse import quote
 
 from digests import etag
-from s3_client import Client, UnexpectedResponse
+from lib.s3_client import Client, UnexpectedResponse
 from stage import MIB, OWNER, equal, eventually, killing, quick, refused
 
 # In byte order, "-" and "." precede "/", and "0" follows it.

@@ -4,7 +4,7 @@ import os
 import resource
 from contextlib import ExitStack, suppress
 
-from s3_client import Client
+from lib.s3_client import Client
 from stage import (
     MIB,
     OWNER,

@@ -8,7 +8,7 @@ from contextlib import ExitStack, suppress
 from urllib.parse import quote
 
 from digests import checksum
-from s3_client import Client, Signer
+from lib.s3_client import Client, Signer
 from stage import (
     MIB,
     OWNER,

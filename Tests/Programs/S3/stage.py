@@ -13,7 +13,7 @@ import time
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
-from s3_client import Client, Key
+from lib.s3_client import Client, Key
 
 PROGRAM = os.environ["MARTLET"]
 CELL = Path(os.environ["MARTLET_CELL"])

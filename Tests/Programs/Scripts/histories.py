@@ -19,7 +19,7 @@ from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, field
 from functools import partial
 
-from s3_client import Client, Key
+from lib.s3_client import Client, Key
 from support import FIRST, FOLDER, PROGRAM, SECOND, error_of, eventually, get, martlet, outlast, put
 
 MOUNTS = {"A": FIRST, "B": SECOND}

@@ -1,0 +1,1 @@
+"""The code that builds the programs and the container image."""
