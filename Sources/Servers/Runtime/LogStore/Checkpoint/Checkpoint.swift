@@ -1,10 +1,10 @@
-// The index written down: the coding of a checkpoint (FORMATS.md).
+// The encoding of a checkpoint, which is the saved index of a disk (FORMATS.md).
 // A checkpoint is a sequence of blocks of up to 1 MiB, each at a multiple of 1 MiB in its file.
 // Invariants:
 //  1. A block carries cell, disk, the checkpoint's sequence, its own index, and the checksum of
 //     the block before it: blocks of two checkpoints never mix (S5).
 //  2. An item lies within one block; a block is decoded by itself.
-//  3. Nothing in it is younger than its position in the log, but epochs.
+//  3. Apart from epoch starts, a checkpoint contains nothing newer than its log position.
 
 import Base
 
@@ -16,7 +16,7 @@ struct CheckpointBlock: Hashable, Sendable {
     /// From 0.
     var index: UInt32
     var isLast: Bool
-    /// Bytes of items.
+    /// The total size of the items.
     var length: UInt32
     /// Checksum of the items of the block before; 0 for the first.
     var previous: UInt32
@@ -46,7 +46,7 @@ struct CheckpointBlock: Hashable, Sendable {
         return writer.bytes
     }
 
-    /// Errors: checksum for a damaged header, version for another release's.
+    /// Throws `checksum` for a damaged header, and `version` for one of another release.
     init(decoding header: ArraySlice<UInt8>) throws(DecodeError) {
         var reader = try openHeader(
             header, "checkpoint", size: Self.headerSize, magic: Self.magic, version: Self.version)
@@ -80,8 +80,8 @@ struct CheckpointBlock: Hashable, Sendable {
     }
 }
 
-/// One item of a checkpoint. `set` items belong to the set named last, `page` and `trims` to a
-/// chunk of the last group.
+/// One item of a checkpoint. The items of a ledger belong to the preceding `set`. `page` and
+/// `trims` belong to a chunk of the preceding `group`.
 enum CheckpointItem {
     case log(LogPosition)
     case segment(LogSegment)
@@ -98,7 +98,7 @@ enum CheckpointItem {
     case trims([ChunkTrim], place: Int)
     case group(ChunkGroup.Draft)
 
-    /// Trims of one item.
+    /// The most trims in one item.
     static let trims = 1_024
 
     func encode(into writer: inout ByteWriter) {
@@ -163,19 +163,20 @@ enum CheckpointItem {
         }
     }
 
-    /// Most of a checkpoint, and written while clients wait: straight from the index.
+    /// Copies the packed bytes directly. Groups are most of a checkpoint, and clients wait for it.
     static func encode(_ group: ChunkGroup, into writer: inout ByteWriter) {
         writer.write(16 as UInt8)
         writer.writeBytes(group.bytes[...])
     }
-    /// Of a chunk of the last group.
+    /// Encodes a page of the chunk at `place` in the preceding group.
     static func encode(_ page: PackedPage, _ place: Int, into writer: inout ByteWriter) {
         writer.write(12 as UInt8)
         writer.write(UInt8(place))
         writer.writeBytes(page.bytes[...])
     }
 
-    /// The header of a record whose payload is on the disk: its length is put back.
+    /// Encodes the header of a durable record. Its payload is not in memory, so zeros supply the
+    /// length.
     private static func encode(
         _ record: Record, _ place: LogPlace, into writer: inout ByteWriter
     ) {
@@ -187,7 +188,6 @@ enum CheckpointItem {
         whole.encodeHeader(into: &writer)
     }
 
-    /// Reads one item of a kind.
     init(_ kind: UInt8, from reader: inout ByteReader) throws(DecodeError) {
         switch kind {
         case 1:

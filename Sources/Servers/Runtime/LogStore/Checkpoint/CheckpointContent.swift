@@ -1,11 +1,11 @@
-// The two ends of a checkpoint: taking the index apart into blocks, and putting it together.
+// Serializes the index into the blocks of a checkpoint, and rebuilds it from them.
 // Invariants:
-//  1. The writer works on a copy of the index as it was when it began (copy on write).
-//  2. A checkpoint whose items contradict each other is as bad as one with a wrong checksum.
+//  1. The writer uses a copy-on-write snapshot of the index from the time at which it began.
+//  2. A checkpoint with inconsistent items is rejected like one with a wrong checksum.
 
 import Base
 
-/// Cuts a copy of the index into blocks, a few at a time.
+/// Serializes a snapshot of the index, a few blocks at a time.
 struct CheckpointWriter: Sendable {
     let identity: SegmentIdentity
     let sequence: UInt64
@@ -24,10 +24,10 @@ struct CheckpointWriter: Sendable {
     private(set) var isEnded = false
     /// Bytes of the blocks so far.
     private(set) var size = 0
-    /// Writes on their way.
+    /// The number of disk operations in flight.
     var inFlight = 0
     var isSyncing = false
-    /// Whether `stop` was asked for before it began.
+    /// Whether `stop` was called before this checkpoint began.
     var isFinal = false
 
     init(
@@ -115,7 +115,7 @@ struct CheckpointWriter: Sendable {
     }
 
     private mutating func add(_ ledger: SetLedger) {
-        // Records that are not durable come from the log, or never happened.
+        // Records that are not durable yet are omitted. A replay finds them if they become durable.
         let durable = ledger.prepared.prefix { $0.place != nil }
         var last = ledger.last
         if durable.count < ledger.prepared.count {
@@ -138,7 +138,7 @@ struct CheckpointWriter: Sendable {
     }
 }
 
-/// The index as it comes out of a checkpoint.
+/// The index that is being loaded from a checkpoint.
 struct CheckpointContent: Sendable {
     private(set) var position = LogPosition.start
     private(set) var segments: [LogSegment] = []
@@ -151,9 +151,9 @@ struct CheckpointContent: Sendable {
     /// Bytes of the blocks so far.
     private(set) var size = 0
     private var slots = ChunkSlots()
-    /// Of the chunks in the slots (`ChunkLookup.hash`).
+    /// The `ChunkLookup.hash` of the chunk in each slot.
     private var hashes: [UInt64] = []
-    /// The last group: its pages may follow.
+    /// The latest group, whose pages and trims may still follow.
     private var group: ChunkGroup.Draft?
     private var index: UInt32 = 0
     private var previous: UInt32 = 0
@@ -164,7 +164,8 @@ struct CheckpointContent: Sendable {
         chunks = ChunkTable(configuration)
     }
 
-    /// Takes the next block; true if it was the last. Throws if it does not belong here.
+    /// Adds the next block, and returns whether it was the last. Throws if it is damaged or
+    /// foreign.
     mutating func add(
         block: [UInt8], identity: SegmentIdentity, sequence: UInt64
     ) throws(DecodeError) -> Bool {
@@ -191,7 +192,7 @@ struct CheckpointContent: Sendable {
         return true
     }
 
-    /// Duplicates of records that were not durable when the checkpoint was made.
+    /// Removes the duplicate detection entries of records that the checkpoint omits.
     private mutating func forgetUnwritten() {
         for index in ledgers.indices {
             ledgers[index].wanted = ledgers[index].committed
@@ -207,10 +208,10 @@ struct CheckpointContent: Sendable {
         return index
     }
 
-    /// Takes a group; what is in pages comes with them.
+    /// Starts a group. The extents in its pages are counted when the pages arrive.
     private mutating func begin(_ draft: ChunkGroup.Draft) throws(DecodeError) {
         try endGroup()
-        // Most are of one set.
+        // Most chunks of a group belong to one set, so the last ledger is cached.
         var ledger = 0
         for chunk in draft.chunks {
             hashes.append(chunk.map { ChunkLookup.hash($0.id) } ?? 0)
@@ -224,7 +225,7 @@ struct CheckpointContent: Sendable {
         }
         group = draft
     }
-    /// The last group has all its pages.
+    /// Completes the latest group. Throws if a chunk lacks its pages or trims.
     private mutating func endGroup() throws(DecodeError) {
         guard let draft = group else { return }
         guard let whole = draft.group, slots.append(whole) else {

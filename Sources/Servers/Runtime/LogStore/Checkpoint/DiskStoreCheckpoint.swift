@@ -1,27 +1,26 @@
-// When the index is written down, and how it is found again at the start.
+// Schedules and writes the checkpoints of a store, and loads one at startup.
 //
 //   start:  read both heads -> load the newer -> (bad: load the older) -> replay from its position
 //   later:  create the file if needed -> write the blocks -> sync -> confirm it in the superblock
 //           -> recycle segments
 //
 // Invariants:
-//  1. The newest durable checkpoint is never overwritten: the two files take turns.
-//  2. A segment is recycled when nothing live is in it, this checkpoint is durable, and the one
-//     before it replays nothing of the segment either (it may be needed when this one rots).
-//  3. No segment that the confirmed checkpoint lists is recycled. A start from any other
-//     checkpoint may free such a segment, so it withdraws the confirmation first. So does a
-//     start that finds a listed file missing.
+//  1. The newest durable checkpoint is never overwritten, because two files alternate.
+//  2. A segment is recycled only if it has no live records, the new checkpoint is durable, and the
+//     previous checkpoint does not replay it. That one is the fallback if the new one is damaged.
+//  3. No segment that the confirmed checkpoint lists is recycled. A start from any other checkpoint
+//     may free such a segment, so it withdraws the confirmation first. So does a start that finds a
+//     listed file missing.
 
 import Base
 
-/// What the store knows of its checkpoints.
 struct CheckpointState: Sendable {
     enum Purpose: Hashable, Sendable {
         case readHead(UInt8)
         case readBlock(UInt8, offset: Int)
         case create, write, sync
     }
-    /// A checkpoint found at the start.
+    /// The header of a checkpoint that was found at startup.
     struct Head: Hashable, Sendable {
         var file: UInt8
         var sequence: UInt64
@@ -29,38 +28,38 @@ struct CheckpointState: Sendable {
     var operations: [DiskOperation: Purpose] = [:]
     /// Files that exist.
     var files: [UInt8] = []
-    /// The index of this run began with a checkpoint.
+    /// Whether this run started from a checkpoint.
     var isLoaded = false
     var sequence: UInt64 = 0
     var nextFile: UInt8 = 0
-    /// Where the newest durable one lets a replay begin.
+    /// The log position of the newest durable checkpoint.
     var position: LogPosition?
-    /// Bytes of log since then.
+    /// The bytes logged since the last checkpoint began.
     var bytes = 0
-    /// Bytes of the newest durable one.
+    /// The size of the newest durable checkpoint.
     var size = 0
-    /// When one was last seen under way.
+    /// The last time at which a checkpoint was in progress.
     var seen = Instant.zero
-    /// Damage was found that none tells of, or the start was slow for lack of one.
+    /// A checkpoint is needed to record new damage, or because the last startup was slow.
     var isNews = false
-    /// When the next is due for that, or for what it gives back to the file system.
+    /// When a checkpoint is due for `isNews` or to free segments.
     var tidyTime = Instant(nanoseconds: .max)
     var isStopping = false
     var writer: CheckpointWriter?
-    /// The file system had no space for the last one: the next is not begun before `wake`.
+    /// The last checkpoint failed for lack of space. The next one waits until `wake`.
     var isRefused = false
     var wake = Instant(nanoseconds: .max)
-    // At the start
+    // Startup
     var waiting = 0
-    /// Not tried yet, the oldest first.
+    /// The checkpoints that have not been tried, oldest first.
     var heads: [Head] = []
     var loading: Head?
     var content: CheckpointContent?
-    /// What the loaded one says about the log, until the replay begins.
+    /// The replay position and the segments of the loaded checkpoint, until the replay begins.
     var start: LogStart?
-    /// The loaded one is confirmed.
+    /// Whether the superblock confirms the loaded checkpoint.
     var isConfirmed = false
-    /// Of the next block that is to be taken, and to be read.
+    /// The offsets of the next block to decode, and of the next block to read.
     var offset = 0
     var readOffset = 0
     /// Blocks that were read, by offset.
@@ -68,15 +67,15 @@ struct CheckpointState: Sendable {
 }
 
 extension DiskStore {
-    /// Blocks of a checkpoint that are on their way together, to the disk or from it.
+    /// The most checkpoint blocks that are read or written concurrently.
     static var blocksInFlight: Int { 2 }
     private static var refusedPause: Interval { .seconds(1) }
-    /// Between two checkpoints that only give space back: two of them and the time that free
-    /// segments are kept make less than a minute. Longer where the index is so large that they
-    /// would write more than `tidyRate` bytes a second.
+    /// The pause between checkpoints that only free space. Two pauses and the retention of free
+    /// segments total less than a minute. A large index lengthens the pause, so that checkpoints
+    /// write at most `tidyRate` bytes per second.
     private static var tidyPause: Interval { .seconds(15) }
     private static var tidyRate: Int64 { 8 << 20 }
-    /// Before damage that was found is written down.
+    /// The pause before a checkpoint that records new damage.
     private static var newsPause: Interval { .seconds(1) }
     /// Blocks between syncs. The log's groups wait for one such step, not for the whole checkpoint.
     private static var blocksPerSync: Int { 8 }
@@ -126,7 +125,7 @@ extension DiskStore {
         }
     }
 
-    /// Others filled the file system: the checkpoint before this one stays (C20).
+    /// Abandons the checkpoint because the file system is full. The previous one stays valid (C20).
     private mutating func giveUp() -> [StoreOutput] {
         guard let writer = checkpoints.writer, writer.inFlight == 0 else { return [] }
         checkpoints.writer = nil
@@ -136,7 +135,7 @@ extension DiskStore {
         return [.stopped]
     }
 
-    // Start
+    // Startup
 
     mutating func loadCheckpoint() -> [StoreOutput] {
         phase = .loading
@@ -168,7 +167,7 @@ extension DiskStore {
         return loadNext()
     }
 
-    /// Tries the newest checkpoint that was not tried; without any, the whole log is replayed.
+    /// Loads the newest untried checkpoint. If none is left, the whole log is replayed.
     private mutating func loadNext() -> [StoreOutput] {
         checkpoints.content = CheckpointContent(configuration.index)
         checkpoints.arrived = [:]
@@ -179,7 +178,7 @@ extension DiskStore {
         return loadBlocks()
     }
 
-    /// Takes the blocks that arrived, in order, and asks for more.
+    /// Decodes the blocks that have arrived, in order, and reads ahead.
     private mutating func loadBlocks() -> [StoreOutput] {
         guard let head = checkpoints.loading else { return [] }
         var outputs: [StoreOutput] = []
@@ -243,7 +242,7 @@ extension DiskStore {
         return take(log.replay(from: start, isConfirmed: checkpoints.isConfirmed))
     }
 
-    /// The superblock's confirmation, or its withdrawal, is durable.
+    /// Continues once the superblock's confirmation, or its withdrawal, is durable.
     mutating func confirmationWritten() -> [StoreOutput] {
         phase == .replaying ? beginReplay() : checkpointDone()
     }
@@ -261,13 +260,13 @@ extension DiskStore {
 
     package mutating func expediteMark() { log.expediteMark() }
 
-    /// Writes the index down, so that the next start is quick. `.stopped` tells when it is.
+    /// Writes a final checkpoint, so that the next startup is fast. `.stopped` follows.
     package mutating func stop() -> [StoreOutput] {
         checkpoints.isStopping = true
         return checkpointIfDue()
     }
 
-    /// In a turn, which has a time, one that was refused is tried again after a while.
+    /// Begins a checkpoint if one is due. Only a call with `now` retries after a lack of space.
     mutating func checkpointIfDue(_ now: Instant? = nil) -> [StoreOutput] {
         checkpoints.tidyTime = Instant(nanoseconds: .max)
         guard phase == .ready else { return [] }
@@ -290,8 +289,8 @@ extension DiskStore {
         return isDue ? beginCheckpoint() : []
     }
 
-    /// Bytes of log between two checkpoints: few on a disk with little, so that the cleaner has
-    /// segments to choose from.
+    /// The bytes of log between checkpoints. A disk with little data uses a shorter interval,
+    /// because the cleaner can choose only segments before the newest checkpoint.
     private var interval: UInt64 {
         max(min(UInt64(configuration.checkpointInterval), 2 * idleLimit), payback)
     }
@@ -305,8 +304,8 @@ extension DiskStore {
     /// Whether the room lasts well beyond the next regular checkpoint.
     private var canPostpone: Bool { payback > 0 && log.room > shortRoom + 2 * payback }
 
-    /// Whether a checkpoint is due for the segments that it frees, or lets the cleaner empty, or
-    /// for damage that a restart must know of.
+    /// Whether a checkpoint is due to free segments, to give the cleaner candidates, or to record
+    /// damage for a restart.
     private mutating func givesBack(_ now: Instant?) -> Bool {
         let idle = idleBytes()
         if idle >= idleLimit { return true }
@@ -324,8 +323,8 @@ extension DiskStore {
         return false
     }
 
-    /// Whether the cleaner needs a checkpoint: to free many segments at once, or what there is,
-    /// or to have more segments to choose from.
+    /// Whether low room requires a checkpoint. It must free many segments or, if room is urgently
+    /// needed, free any segment or give the cleaner more candidates.
     private mutating func givesRoom() -> Bool {
         guard log.room < cleaningStart else { return false }
         let idle = idleBytes()

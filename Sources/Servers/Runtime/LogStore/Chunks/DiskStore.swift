@@ -1,15 +1,15 @@
-// The chunk data of one disk: its log, and the index that tells where everything is.
-// The replication record is the stored data: the store appends it once, lists it as prepared,
-// and when it is committed its place goes into the index.
+// The chunk data of one disk: a log, and an index into it. The replication record is also the
+// stored data. The store appends a record once, lists it as prepared, and adds its position to the
+// index when it commits.
 //
 //   new -> identifying -> loading (a checkpoint) -> replaying -> ready        (any) -> failed
 //
 // Invariants:
-//  1. A record counts as durable only when its log number is (S2); reads see nothing else.
+//  1. A record is durable only when its log number is (S2). Reads see only durable records.
 //  2. A record (e, n) is dead iff a later epoch has keepThrough < n; dead records never come back.
-//  3. Space is freed only when what supersedes it is committed, and two checkpoints without it
-//     are durable, so that either of them can be the start of a replay.
-//  4. Damage is kept in the ledger of its set until the record is repaired, or dead (C17).
+//  3. A record's space is freed only when its replacement is committed and two checkpoints without
+//     the record are durable. A replay can therefore start from either checkpoint.
+//  4. A set's ledger lists a damaged record until the record is repaired or dead (C17).
 
 package import Base
 
@@ -17,13 +17,13 @@ package import Base
 package struct DiskStore: Sendable {
     enum Phase: Hashable, Sendable { case new, identifying, loading, replaying, ready, failed }
 
-    /// A record on its way to the disk.
+    /// An appended record that is not durable yet.
     struct Awaited: Sendable {
         var log: LogNumber
         var set: SetID
         var number: RecordNumber
-        /// It was logged before, and is damaged there, or moved by the cleaner: its new place is
-        /// taken when it is durable.
+        /// Set if this is a new copy of a record, from a repair or from the cleaner. The index
+        /// takes the new position when the copy is durable.
         var again: Record?
         /// Bytes that the cleaner moved.
         var moved = 0
@@ -34,7 +34,7 @@ package struct DiskStore: Sendable {
 
     let configuration: StoreConfiguration
     var log: SegmentLog
-    /// What the operator gave it, whatever the file system has.
+    /// The capacity that the operator has configured, regardless of the free space.
     private var limit = UInt64.max
     var phase = Phase.new
     /// Ascending by set.
@@ -59,16 +59,15 @@ package struct DiskStore: Sendable {
     var cleaner = Cleaner()
     var folds = FoldQueue()
     package var merges = MergeReserve()
-    /// Of the sets whose records are being loaded, the last one used at the end.
+    /// The finders of the sets whose records are being loaded, most recently used last.
     var finders: [RecordFinder] = []
     var hasUnknownDamage = false
-    /// Where damaged records are in their files: at most `Limits.damagedPlaces` of them.
+    /// The chunk and block of damaged records. Limited to `Limits.damagedPlaces` entries.
     var damage: [(set: SetID, number: RecordNumber, place: DamagedPlace)] = []
-    /// Nothing of this disk can be trusted before its sets have reconciled: its index was lost,
-    /// and with it a part of the log that the index had replaced.
+    /// The checkpoints were lost, and so was a part of the log that they had replaced. No data of
+    /// this disk can be trusted until its sets have reconciled.
     package internal(set) var wasRebuilt = false
 
-    /// A store that was not started.
     package init(_ configuration: StoreConfiguration) {
         self.configuration = configuration
         log = SegmentLog(configuration.log)
@@ -77,15 +76,15 @@ package struct DiskStore: Sendable {
         indexLimit = configuration.index.memory
     }
 
-    // What is there
+    // State
 
     /// Identity and incarnation; nil before `.identified`.
     package var superblock: Superblock? { log.superblock }
     /// Whether records may be prepared and read.
     package var isReady: Bool { phase == .ready }
-    /// Whether it stopped for ever (S4).
+    /// Whether the store has stopped permanently (S4).
     package var hasFailed: Bool { phase == .failed }
-    /// When `flush` wants to be called although nothing happened.
+    /// The time at which `flush` must be called, even without other events.
     package var wakeTime: Instant {
         min(
             log.wakeTime, cleaner.wake, checkpoints.wake, checkpoints.tidyTime, folds.wake,
@@ -95,30 +94,29 @@ package struct DiskStore: Sendable {
     package var sets: [SetID] { ledgers.map(\.set) }
     /// Bytes that Martlet may use on the disk.
     package var capacity: UInt64 { log.totalBytes }
-    /// Bytes that its segments take of the file system.
+    /// The bytes that the segment files take in the file system.
     package var taken: UInt64 { log.madeBytes }
 
-    /// What one set holds.
     package func usage(_ set: SetID) -> StoreUsage { ledger(set)?.usage ?? StoreUsage() }
-    /// The highest epoch that was adopted; it is durable when its log number is.
+    /// The highest adopted epoch. It is durable once its log number is.
     package func epoch(_ set: SetID) -> Epoch { ledger(set)?.epoch ?? .none }
     /// Every epoch start that was adopted, ascending.
     package func history(_ set: SetID) -> [EpochStart] { ledger(set)?.history ?? [] }
-    /// The highest epoch of the records that the start found; see `SetLedger`.
+    /// See `SetLedger.recordEpoch`.
     package func recordEpoch(_ set: SetID) -> Epoch { ledger(set)?.recordEpoch ?? .none }
     /// The last record in the index.
     package func committed(_ set: SetID) -> RecordNumber { ledger(set)?.committed ?? .none }
-    /// The last record that is alive here, damaged or not, durable or on its way.
+    /// The last record that is not dead, even if it is damaged or not durable yet.
     package func lastPrepared(_ set: SetID) -> RecordNumber { ledger(set)?.last ?? .none }
-    /// Numbers of damaged records, ascending; those of records not known at all included.
+    /// The numbers of damaged and missing records, ascending.
     package func rot(_ set: SetID) -> [ClosedRange<RecordNumber>] {
         guard let ledger = ledger(set) else { return [] }
         return (ledger.holes + ledger.rotten.map { $0...$0 }).sorted {
             $0.lowerBound < $1.lowerBound
         }
     }
-    /// Whether the set must not become primary here: it has damaged records, or records after the
-    /// last may be lost, which the next epoch start will tell.
+    /// Whether this replica must not become primary, because it has damaged records or may have
+    /// lost the tail of its log. The next epoch start resolves an unknown tail.
     package func hasRot(_ set: SetID) -> Bool {
         ledger(set).map { !$0.holes.isEmpty || !$0.rotten.isEmpty || $0.isTailUnknown } ?? false
     }
@@ -131,11 +129,11 @@ package struct DiskStore: Sendable {
         ledger(set)?.prepared.compactMap { $0.record.body == .nothing ? nil : $0.record.session }
             ?? []
     }
-    /// What the set knows of a client's request (C15).
+    /// Looks up a client's request for duplicate detection (C15).
     package func duplicate(
         _ set: SetID, _ session: SessionID, _ sequence: RequestNumber
     ) -> Duplicate {
-        // In place: a copy of the ledger for each extent costs more than the look.
+        // Accesses the ledger in place. Copying it for each extent would cost more than the lookup.
         ledgerIndex(set).map { ledgers[$0].duplicate(session, sequence) } ?? .new
     }
     /// The highest truncation number whose trim of the chunk is logged here; 0 if none is.
@@ -152,29 +150,28 @@ package struct DiskStore: Sendable {
     package func isForeign(_ chunk: ChunkID, to set: SetID) -> Bool {
         chunks[chunk].map { $0.set != set } ?? false
     }
-    /// Whether the chunk was dropped here, not long ago.
+    /// Whether the chunk was dropped recently.
     package func isDropped(_ chunk: ChunkID) -> Bool { dropped[chunk] != nil }
     /// Whether every drop from this record on is remembered until the next request is committed.
     package func remembersDrops(_ set: SetID, from number: RecordNumber) -> Bool {
-        // A request adds its extents and its cuts.
+        // A request adds records for its extents and its truncations.
         let reach = lastPrepared(set).rawValue + UInt64(Limits.preparedRecords)
         return number != .none && number.rawValue >= reach - min(reach, SetLedger.dropMemory)
     }
     /// The highest truncation number whose committed trim of the chunk was applied; 0 if none was.
     package func appliedTruncation(_ chunk: ChunkID) -> UInt32 { chunks[chunk]?.truncation ?? 0 }
-    /// Records of the set are lost of which nothing is known: any block may be too old.
+    /// Whether records are missing, even their headers. Any block of the set may then be outdated.
     package func hasHoles(_ set: SetID) -> Bool { ledger(set)?.holes.isEmpty == false }
-    /// Whether there are records of which nothing is known.
+    /// Whether records are missing, or the tail of the log may be lost.
     package func lacksRecords(_ set: SetID) -> Bool {
         ledger(set).map { !$0.holes.isEmpty || $0.isTailUnknown } ?? false
     }
 
     // Changes
 
-    /// Logs the start of an epoch; records that it kills are forgotten at once. An epoch that is
-    /// known already is not logged again. Throws `committed` if it would take back what is
-    /// committed, unless it starts over (C9), and `wrongEpoch` for a second start of an epoch
-    /// that keeps something else.
+    /// Logs an epoch start, and discards the records that it truncates. A known start is not logged
+    /// again. Throws `committed` if it would truncate committed records without starting over (C9).
+    /// Throws `wrongEpoch` if an old epoch has a start that is not in the history.
     package mutating func adopt(_ start: EpochStart) throws(StoreError) -> LogNumber {
         let index = makeLedger(start.configuration.set)
         if start.configuration.epoch <= ledgers[index].epoch {
@@ -193,9 +190,9 @@ package struct DiskStore: Sendable {
         return append(Self.epochKind, writer.bytes, [], nil)
     }
 
-    /// Logs a record, with the number after the last of its set, or one that is missing. Its
-    /// payload was summed when it came here. One that is there already is not logged again.
-    /// Whether there is room is to be asked before the record gets its number (C20).
+    /// Logs the next record of a set, or a missing one. A known record is not logged again. The
+    /// payload's checksum was computed on arrival. The caller must check for room before the record
+    /// is numbered (C20).
     package mutating func prepare(_ record: Record) throws(StoreError) -> LogNumber {
         let index = try check(record)
         let last = ledgers[index].last
@@ -214,8 +211,8 @@ package struct DiskStore: Sendable {
         return number
     }
 
-    /// Logs a record again that is damaged here, as a peer has it; `nothing` as its body means
-    /// that later records replaced it everywhere. The damage is gone when it is durable (C17).
+    /// Logs a peer's copy of a damaged record. The body `nothing` means that later records have
+    /// superseded it. The damage is cleared when the copy is durable (C17).
     package mutating func repair(_ set: SetID, _ record: Record) throws(StoreError) -> LogNumber {
         let index = try check(record)
         precondition(record.set == set, "a repair of another set")
@@ -228,8 +225,7 @@ package struct DiskStore: Sendable {
         return number
     }
 
-    /// Everything up to this record is committed: it moves into the index, as far as it is
-    /// durable here; the rest follows.
+    /// Commits the records up to `number`. Each moves into the index once it is durable here.
     package mutating func commit(_ set: SetID, through number: RecordNumber) {
         guard let index = ledgerIndex(set) else { return }
         ledgers[index].wanted = max(ledgers[index].wanted, number)
@@ -244,7 +240,7 @@ package struct DiskStore: Sendable {
         return index
     }
 
-    /// The log number of a record that is here already.
+    /// The log number of a record that is already logged.
     private func known(_ record: Record, _ index: Int) throws(StoreError) -> LogNumber {
         if let entry = ledgers[index].prepared(record.number) {
             guard entry.record.epoch == record.epoch else { throw .conflict }
@@ -283,11 +279,11 @@ package struct DiskStore: Sendable {
         }
         let segment = configuration.log.segmentSize(on: inventory.capacity)
         let least = UInt64(segment * Limits.leastSegments) / 97 * 100 + 100
-        // One that is in use goes on, whatever others left of it.
+        // Only a new disk is refused. A disk in use starts with whatever space is left.
         if inventory.files.isEmpty, inventory.capacity < least {
             return fail(.tooSmall(capacity: inventory.capacity, least: least))
         }
-        // Two checkpoints have to find room beside the segments.
+        // The segments get only a part of the capacity, because two checkpoints need space too.
         let share = DiskInventory(
             files: inventory.files, capacity: inventory.capacity / 100 * Self.percent,
             kind: inventory.kind, isReadOnly: inventory.isReadOnly)
@@ -299,16 +295,16 @@ package struct DiskStore: Sendable {
 
     package var isReadOnly: Bool { log.isReadOnly }
 
-    /// Of the disk, what the segments may take.
+    /// The share of the disk that the segments may take.
     private static let percent: UInt64 = 97
 
-    /// So many bytes are free on the file system: what others gave back may be used.
+    /// Raises the capacity when others have freed space on the file system.
     package mutating func learn(free: UInt64) {
         guard phase == .ready else { return }
         log.learn(free: free, limit: limit, percent: Self.percent)
     }
 
-    /// A disk operation ended. Tells what follows from it; `flush` comes at the end of the turn.
+    /// Handles the result of a disk operation. Call `flush` at the end of the turn.
     package mutating func completed(
         _ operation: DiskOperation, _ result: DiskResult, now: Instant
     ) -> [StoreOutput] {
@@ -320,7 +316,7 @@ package struct DiskStore: Sendable {
         return checkpointCompleted(operation, result)
     }
 
-    /// Writes what was appended; to be called at the end of each turn.
+    /// Writes the appended records. Call it at the end of each turn.
     package mutating func flush(now: Instant) -> [StoreOutput] {
         guard !isReadOnly else { return issueReads() }
         log.wanted = wantedSegments
@@ -359,7 +355,7 @@ package struct DiskStore: Sendable {
         return [.failed(failure)]
     }
 
-    /// A group is durable: its records have places.
+    /// Stores the positions of the records of a group that has become durable.
     private mutating func placed(_ places: [LogPlace], _ first: LogNumber) {
         let end = first.rawValue + UInt64(places.count)
         while awaitedHead < awaited.count, awaited[awaitedHead].log.rawValue < end {
@@ -372,7 +368,7 @@ package struct DiskStore: Sendable {
                 applyRepair(record, entry.log, place, index)
                 continue
             }
-            // It may have died since, and its number been used again.
+            // An epoch start may have truncated the record, and its number may have been reused.
             let position = ledgers[index].place(entry.number)
             guard position < ledgers[index].prepared.count,
                 ledgers[index].prepared[position].log == entry.log
@@ -393,7 +389,7 @@ package struct DiskStore: Sendable {
 }
 
 extension Record {
-    /// Lets go of the stored bytes, which are on the disk.
+    /// Releases the memory of a payload that is on the disk.
     mutating func dropPayload() {
         guard case .write(var extent) = body else { return }
         extent.payload = []

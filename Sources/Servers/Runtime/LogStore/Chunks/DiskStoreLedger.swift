@@ -1,4 +1,4 @@
-// How records and epochs change the store, alike when they happen and when they are replayed.
+// Applies records and epoch starts to the store, both in normal operation and during a replay.
 
 import Base
 
@@ -20,7 +20,7 @@ extension DiskStore {
         return index
     }
 
-    /// Enters an epoch: what it kills is forgotten.
+    /// Applies an epoch start, and discards the records that it truncates.
     mutating func begin(_ start: EpochStart, _ index: Int) {
         if start.startsOver {
             empty(index)
@@ -44,7 +44,7 @@ extension DiskStore {
         ledgers[index].history.append(start)
     }
 
-    /// The set starts from nothing (C9).
+    /// Discards all data of a set that starts over (C9).
     private mutating func empty(_ index: Int) {
         let set = ledgers[index].set
         for chunk in chunks.slots.ids(of: set) { remove(chunk, index) }
@@ -56,7 +56,7 @@ extension DiskStore {
         finders.removeAll { $0.set == set }
     }
 
-    /// Moves what is committed and durable into the index.
+    /// Moves the committed, durable records into the index.
     mutating func advance(_ index: Int) {
         let wanted = ledgers[index].wanted
         var count = 0
@@ -71,7 +71,7 @@ extension DiskStore {
             count += 1
         }
         ledgers[index].prepared.removeFirst(count)
-        // A hole at the end is committed too; there is nothing to move.
+        // Missing records at the end of the log commit too, without a change of the index.
         if ledgers[index].prepared.isEmpty {
             let through = min(wanted, ledgers[index].last)
             ledgers[index].committed = max(ledgers[index].committed, through)
@@ -132,7 +132,7 @@ extension DiskStore {
         ledgers[index].add(DroppedChunk(chunk: chunk, number: number))
     }
 
-    /// A record that was damaged or missing is on the disk again.
+    /// Applies a new durable copy of a record that was damaged, missing or moved.
     mutating func applyRepair(
         _ record: Record, _ log: LogNumber, _ place: LogPlace, _ index: Int
     ) {
@@ -181,7 +181,7 @@ extension DiskStore {
         advance(index)
     }
 
-    /// A record whose effect is in the index already has a new place.
+    /// Updates the position of a record that is already in the index.
     private mutating func move(_ record: Record, _ place: LogPlace, _ index: Int) {
         guard case .write(let extent) = record.body else {
             if case .nothing = record.body { forgetExtent(record.number, index) }
@@ -192,7 +192,7 @@ extension DiskStore {
         applyLate(record, place, index)
     }
 
-    /// Applies a committed record under those that came after it.
+    /// Applies a committed record out of order, beneath the later records.
     private mutating func applyLate(_ record: Record, _ place: LogPlace, _ index: Int) {
         let number = record.number
         switch record.body {
@@ -215,7 +215,7 @@ extension DiskStore {
         }
     }
 
-    /// Takes the extent of a record out of the index: later records replaced it elsewhere.
+    /// Removes a record's extent from the index, because a peer reports it as superseded.
     private mutating func forgetExtent(_ number: RecordNumber, _ index: Int) {
         guard let (chunk, entry) = findExtent(number, ledgers[index].set) else { return }
         change(chunk, index) { $0.remove(number, of: entry.block, &$1, &$2) }
@@ -223,8 +223,7 @@ extension DiskStore {
 
     // Replay
 
-    /// A record of the log, in the order in which it was appended. One that is not intact has a
-    /// header and no payload.
+    /// Replays the next record of the log. If `isIntact` is false, only its header is valid.
     mutating func replay(_ record: LogRecord, isIntact: Bool) {
         checkpoints.bytes += record.place.length
         var reader = ByteReader(record.header)
@@ -255,7 +254,7 @@ extension DiskStore {
         if ledgers[index].isDead(record.epoch, record.number) { return }
         ledgers[index].recordEpoch = max(ledgers[index].recordEpoch, record.epoch)
         if record.number <= ledgers[index].last {
-            // It was written again, after damage or by a primary that resent it.
+            // A second copy, written by a repair or the cleaner, or resent by a primary.
             if isIntact { applyRepair(record, entry.number, entry.place, index) }
         } else {
             let next = ledgers[index].last.next

@@ -1,10 +1,9 @@
-// Reading: from the index to the disk and back, with every record checked against what the index
-// says of it (S5).
+// The read path of the store. Every record that is read is verified against the index (S5).
 // Invariants:
-//  1. Bytes are given out only under a record header that names disk, segment generation, place,
-//     set, epoch and number as the index does, and with the right checksum.
-//  2. A record that is not what the index says is damage only if the index still says so: its
-//     segment may have been recycled under a slow read, which is then planned again.
+//  1. Data is returned only if its checksum is right, and if its header matches the index in disk,
+//     segment generation, position, set, epoch and number.
+//  2. A mismatch counts as damage only if the index still lists the record at that position.
+//     Otherwise the segment may have been recycled during a slow read, which is then planned again.
 
 package import Base
 
@@ -13,15 +12,15 @@ struct ReadItem: Hashable, Sendable {
     var number: RecordNumber
     var epoch: Epoch
     var place: LogPlace
-    /// Of an extent: content bytes that are visible.
+    /// The visible content bytes of an extent.
     var visible: UInt32
-    /// The block it belongs to, counted from the first of the read.
+    /// The record's block, relative to the first block of the read.
     var slot: Int
-    /// Its place in the block's pile.
+    /// The record's position among the extents of its block.
     var order: Int
 }
 
-/// A read on its way.
+/// A read in progress.
 struct ReadJob: Sendable {
     enum Purpose: Hashable, Sendable {
         case blocks(ChunkID, Range<Int>, through: RecordNumber?)
@@ -35,25 +34,24 @@ struct ReadJob: Sendable {
     var waiting = 0
     var attempts = 0
     var isStale = false
-    /// For each block its pieces.
+    /// The pieces of each block.
     var pieces: [[Piece?]] = []
     var isDamaged: [Bool] = []
     var record: Record?
     /// Set while the job reads only some pages of its block.
     var pages: PageRead?
 
-    /// Where in a file an item is; nil: it was read by its number.
+    /// The chunk and block of an item; nil if the job loads a record by its number.
     func place(of item: ReadItem) -> DamagedPlace? {
         guard case .blocks(let chunk, let blocks, _) = purpose else { return nil }
         return DamagedPlace(chunk: chunk, block: UInt16(blocks.lowerBound + item.slot))
     }
 }
 
-/// The reads of a store.
 struct ReadTable: Sendable {
     /// Bytes between two records that are read rather than skipped.
     static let gap = 16 << 10
-    /// Times that a read is planned again when its segments were recycled under it.
+    /// How often a read is planned again because its segments were recycled.
     static let attempts = 8
 
     var jobs: [UInt64: ReadJob] = [:]
@@ -64,9 +62,9 @@ struct ReadTable: Sendable {
 extension DiskStore {
     package var medium: Medium { reads.scheduler.kind }
 
-    /// Reads blocks of a chunk; the answer is `.read` with the token, at once or later. With
-    /// `through`, prepared records up to that number count as committed. `isExact`: as of now, or
-    /// damaged; without it, a read whose records were written elsewhere meanwhile starts again.
+    /// Reads blocks of a chunk. The answer is `.read` with the token, now or later. Prepared
+    /// records up to `through` count as committed. If a record moves during the read, the read
+    /// restarts; with `isExact`, it returns the block as damaged instead.
     package mutating func read(
         token: UInt64, set: SetID, chunk: ChunkID, blocks: Range<Int>,
         through: RecordNumber? = nil, isExact: Bool = false, for tenant: Tenant? = nil
@@ -98,9 +96,9 @@ extension DiskStore {
         return schedule(parts, of: job)
     }
 
-    /// How many bytes are stored of each of these blocks, with the records of `read`. nil: some
-    /// records are lost. Only a block without extents has 0, so that a given-up block still hides
-    /// the layers below it (V4).
+    /// The stored bytes of each block, from the records that `read` would use; nil if records are
+    /// missing. Only a block without extents has 0, so that an abandoned block still hides the
+    /// layers below it (V4).
     package func stored(
         set: SetID, chunk: ChunkID, blocks: Range<Int>, through: RecordNumber? = nil
     ) -> [UInt32]? {
@@ -136,7 +134,7 @@ extension DiskStore {
                 $0.set == set && $0.number == number && $0.moved == 0
             }), let record = known.again
         {
-            // It takes the place of the damaged one as soon as it is durable.
+            // A pending repair replaces the damaged record as soon as it is durable.
             return [.record(token: token, record)]
         }
         return start(ReadJob(token: token, set: set, purpose: .record(number)))
@@ -161,7 +159,7 @@ extension DiskStore {
         return reads.scheduler.isIdle ? issueReads() : []
     }
 
-    /// Issues waiting reads, as many as the disk takes.
+    /// Issues waiting reads up to the disk's queue depth.
     mutating func issueReads() -> [StoreOutput] {
         var outputs: [StoreOutput] = []
         while let read = reads.scheduler.next(numberedBy: &log) {
@@ -170,7 +168,7 @@ extension DiskStore {
         return outputs
     }
 
-    /// What the job has to read, by the index as it is now.
+    /// The records that the job must read, according to the current index.
     private mutating func plan(_ job: inout ReadJob) -> [ReadItem] {
         job.isStale = false
         job.waiting = 0
@@ -217,7 +215,7 @@ extension DiskStore {
         return findExtent(number, set).map { item($0.entry.epoch, $0.entry.place) }
     }
 
-    /// The extents of each block, with the prepared records up to `through` laid over them.
+    /// The extents of each block, overlaid with the prepared records up to `through`.
     private func piles(
         _ ledger: SetLedger, _ chunk: ChunkID, _ blocks: Range<Int>, _ through: RecordNumber?
     ) -> [[ExtentEntry]] {
@@ -246,7 +244,7 @@ extension DiskStore {
                     }
                 }
             case .drop(let gone):
-                // Nothing that is written after it counts.
+                // Writes after a drop have no effect.
                 if gone.contains(chunk) { return blocks.map { _ in [] } }
             case .trim, .nothing: continue
             }
@@ -365,17 +363,17 @@ extension DiskStore {
         return record
     }
 
-    /// Whether the job loads a record that has been overwritten, and whose segment was not needed.
+    /// Whether the job loads a superseded record, whose segment may have been recycled.
     private mutating func isGone(_ job: ReadJob) -> Bool {
         guard case .record(let number) = job.purpose else { return false }
         return findExtent(number, job.set) == nil && ledger(job.set)?.prepared(number) == nil
     }
 
-    /// Whether the index or the ledger still puts the record there.
+    /// Whether the index or the ledger still lists the record at this position.
     private mutating func isListed(_ item: ReadItem, of job: ReadJob) -> Bool {
         var probe = job
         if case .record(let number) = job.purpose {
-            // A record in `recent` is there only as long as nobody needs its segment.
+            // An entry in `recent` does not keep its segment from being recycled.
             let isPinned =
                 ledger(job.set)?.prepared(number) != nil || findExtent(number, job.set) != nil
             return isPinned && recordItem(job.set, number)?.place == item.place
@@ -391,8 +389,7 @@ extension ReadJob {
 }
 
 extension DiskResult {
-    /// The bytes of a record, of those that were read from `offset` of its segment on; as far as
-    /// they are there.
+    /// A record's bytes within a read that began at `offset`. A short read returns fewer.
     func part(_ place: LogPlace, of offset: Int) -> ArraySlice<UInt8> {
         content.dropFirst(Int(place.offset) - offset).prefix(place.length)
     }

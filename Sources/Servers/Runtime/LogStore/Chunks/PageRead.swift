@@ -45,7 +45,7 @@ struct PageRead: Sendable {
                 return nil
             }
             excerpts.append(Excerpt(entry: entry, range: content.clamped(to: wanted)))
-            // It hides all older extents.
+            // This extent hides all older ones.
             if entry.layer.range.clamped(to: wanted) == wanted { break }
         }
         excerpts.reverse()

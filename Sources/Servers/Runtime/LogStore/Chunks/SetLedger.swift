@@ -1,21 +1,21 @@
-// What a disk knows of one replica set beside the index: its epochs, the records that are
-// prepared and not committed, the duplicates of its sessions, and what is damaged.
+// The state of one replica set on a disk, apart from the index: epoch starts, uncommitted records,
+// duplicate detection and damage.
 // Invariants:
 //  1. `prepared` holds numbers above `committed`, ascending; none of them is dead.
-//  2. `committed` never goes back.
+//  2. `committed` never decreases, unless the replica starts over (C9).
 
 import Base
 
 /// A record that is logged and not committed.
 struct PreparedRecord: Sendable {
-    /// With its payload until it is durable.
+    /// Includes the payload until the record is durable.
     var record: Record
     var log: LogNumber
     /// nil until it is durable.
     var place: LogPlace?
 }
 
-/// Where a committed record was written; it may be overwritten since.
+/// The position at which a committed record was written. The segment may have been recycled since.
 struct RecentRecord: Sendable {
     var number: RecordNumber
     var epoch: Epoch
@@ -65,34 +65,33 @@ struct DroppedChunk: Hashable, Sendable {
     var number: RecordNumber
 }
 
-/// The ledger of one set.
 struct SetLedger: Sendable {
-    /// Records after a drop during which writes to the chunk do nothing.
+    /// The number of records after a drop during which writes to the chunk are ignored.
     static let dropMemory: UInt64 = 4_096
-    /// Sessions that one set remembers.
+    /// The most sessions that one set remembers.
     static let sessions = 4_096
 
     let set: SetID
     /// Ascending by epoch.
     var history: [EpochStart] = []
     var committed = RecordNumber.none
-    /// Told to be committed; ahead of `committed` while records are not durable here.
+    /// The last announced commit. It exceeds `committed` while records are not durable here.
     var wanted = RecordNumber.none
-    /// The last record, damaged or not, that is alive.
+    /// The last record that is not dead, even if it is damaged.
     var last = RecordNumber.none
     var prepared: [PreparedRecord] = []
-    /// Ascending by number; at most `Limits.preparedRecords`.
+    /// Ascending by number; at most twice `Limits.preparedRecords`.
     var recent: [RecentRecord] = []
     /// Ascending by session.
     var windows: [SessionWindow] = []
     /// Ascending by number.
     var dropped: [DroppedChunk] = []
-    /// Numbers of records of which nothing is known, ascending.
+    /// The numbers of missing records, whose headers are lost too. Ascending.
     var holes: [ClosedRange<RecordNumber>] = []
     /// Numbers of records whose bytes are damaged, ascending.
     var rotten: [RecordNumber] = []
-    /// The highest epoch of the records that a start found; above `epoch` only where damage took
-    /// an epoch's start. Such a start, when it comes again, kills none of them.
+    /// The highest epoch of the records found at startup. It exceeds `epoch` only if damage has
+    /// destroyed an epoch start. When that start is received again, it truncates nothing.
     var recordEpoch = Epoch.none
     /// Records after `last` may have been lost here.
     var isTailUnknown = false
@@ -102,7 +101,7 @@ struct SetLedger: Sendable {
 
     var epoch: Epoch { history.last?.configuration.epoch ?? .none }
 
-    /// Whether a later epoch than the record's has killed it.
+    /// Whether a later epoch has truncated the record.
     func isDead(_ epoch: Epoch, _ number: RecordNumber) -> Bool {
         history.contains { $0.kills(epoch, number) }
     }
@@ -128,7 +127,6 @@ struct SetLedger: Sendable {
         windows.sortedIndex(notBelow: { $0.session < session })
     }
 
-    /// What is remembered of a session.
     func window(_ session: SessionID) -> SessionWindow? {
         let index = windowIndex(session)
         return index < windows.count && windows[index].session == session ? windows[index] : nil
@@ -143,7 +141,7 @@ struct SetLedger: Sendable {
         var index = windowIndex(record.session)
         if index == windows.count || windows[index].session != record.session {
             if windows.count == Self.sessions {
-                // The session whose last record is the oldest goes.
+                // Evicts the session whose last record is the oldest.
                 let oldest = windows.indices.min { left, right in
                     windows[left].entries.last?.number ?? .none
                         < windows[right].entries.last?.number ?? .none
@@ -156,12 +154,12 @@ struct SetLedger: Sendable {
         windows[index].note(record)
     }
 
-    /// Forgets the duplicates of records above `number`, which never happened.
+    /// Removes the entries of records above `number`, which were truncated or never durable.
     mutating func forgetDuplicates(above number: RecordNumber) {
         for index in windows.indices {
             windows[index].entries.removeAll { $0.number > number }
         }
-        // An empty window still tells which late duplicates are forgotten.
+        // An empty window is still needed to recognize late duplicates below `firstUnacked`.
         windows.removeAll { $0.entries.isEmpty && $0.firstUnacked.rawValue == 0 }
     }
 
@@ -175,12 +173,12 @@ struct SetLedger: Sendable {
 
     func isHole(_ number: RecordNumber) -> Bool { holes.contains { $0.contains(number) } }
 
-    /// Whether a record's bytes, or all of it, are not known.
+    /// Whether a record is damaged or missing.
     func isDamaged(_ number: RecordNumber) -> Bool { rotten.contains(number) || isHole(number) }
 
     mutating func addHole(_ range: ClosedRange<RecordNumber>) { holes.append(range) }
 
-    /// The number is known again.
+    /// Clears the damage of a repaired record.
     mutating func heal(_ number: RecordNumber) {
         rotten.removeAll { $0 == number }
         guard let index = holes.firstIndex(where: { $0.contains(number) }) else { return }
@@ -198,7 +196,7 @@ struct SetLedger: Sendable {
         rotten.insert(number, at: index)
     }
 
-    /// Forgets damage above `number`, which is dead.
+    /// Clears the damage of truncated records above `number`.
     mutating func forgetDamage(above number: RecordNumber) {
         rotten.removeAll { $0 > number }
         holes = holes.compactMap { hole in
@@ -213,13 +211,13 @@ struct SetLedger: Sendable {
         dropped.insert(gone, at: place)
     }
 
-    /// What a record dropped, if that is not long past.
+    /// The chunks that a record dropped, unless its entries have expired.
     func dropped(by number: RecordNumber) -> [ChunkID] {
         let first = dropped.sortedIndex(notBelow: { $0.number < number })
         return dropped[first...].prefix { $0.number == number }.map(\.chunk)
     }
 
-    /// Forgets the drops that are long past, and tells which.
+    /// Removes and returns the drops that are older than `dropMemory` records.
     mutating func expireDrops() -> [DroppedChunk] {
         let old = dropped.prefix { $0.number.rawValue + Self.dropMemory < committed.rawValue }
         dropped.removeFirst(old.count)
@@ -228,7 +226,7 @@ struct SetLedger: Sendable {
 }
 
 extension [SetLedger] {
-    /// Where the ledger of a set is, or would be. No ledger is copied on the way.
+    /// The index of a set's ledger, or its insertion point. The search copies no ledger.
     func place(of set: SetID) -> Int {
         indices.sortedIndex(notBelow: { self[$0].set < set })
     }

@@ -1,10 +1,9 @@
-// What users of `DiskStore` give it and hear from it.
+// The configuration, results and outputs of `DiskStore`.
 
 package import Base
 
-/// What a store is told before it starts.
 package struct StoreConfiguration: Hashable, Sendable {
-    /// Of its log; `hasCheckpoints` is set and `replaysPayloads` cleared by the store.
+    /// The initializer sets `hasCheckpoints` and clears `replaysPayloads`.
     package var log: LogConfiguration
     /// Bytes of log between checkpoints. A large checkpoint lengthens the interval.
     package var checkpointInterval: Int
@@ -14,7 +13,6 @@ package struct StoreConfiguration: Hashable, Sendable {
     package var cleaner: CleanerConfiguration
     package var index: IndexConfiguration
 
-    /// All fields at once.
     package init(
         log: LogConfiguration, checkpointInterval: Int = 1 << 30,
         scrub: ScrubConfiguration = ScrubConfiguration(),
@@ -37,11 +35,10 @@ package struct IndexConfiguration: Hashable, Sendable {
     package var memory: Int
     /// If set, `memory` is only the minimum, and this many disks share the host's memory.
     private var disks: Int?
-    /// Groups of 16 chunks that are unpacked at one time, and pages of 32 blocks, at least 1.
+    /// The most unpacked groups (16 chunks each) and pages (32 blocks each); at least 1.
     package var openGroups: Int
     package var openPages: Int
 
-    /// All fields at once.
     package init(
         memory: Int = Limits.indexMemory, openGroups: Int = 256, openPages: Int = 2_048
     ) {
@@ -75,39 +72,38 @@ package struct IndexConfiguration: Hashable, Sendable {
 package enum StoreError: Error, Hashable, Sendable {
     /// No epoch of this set was ever adopted here.
     case unknownSet
-    /// The record's epoch is later than any that was adopted, or an epoch is older (C3).
+    /// The record's epoch is not adopted yet, or an epoch start is outdated (C3).
     case wrongEpoch(current: Epoch)
-    /// A later epoch has killed the record.
+    /// A later epoch has truncated the record.
     case dead
     /// The number is not the one after the last (C4).
     case outOfOrder(expected: RecordNumber)
     /// Another record has this number.
     case conflict
-    /// An epoch would take back what is committed.
+    /// The epoch start would truncate committed records.
     case committed(through: RecordNumber)
 }
 
 /// One block of a read.
 package enum StoredBlock: Hashable, Sendable {
-    /// In the order in which they lie over each other. Empty: zeros.
+    /// The extents in overlay order. An empty list means zeros.
     case pieces([Piece])
-    /// Something of it is damaged here: another member has it (C17).
+    /// A record of the block is damaged here, and must come from another member (C17).
     case damaged
-    /// Something of it was given up: no member has it (decision 0020).
+    /// A part of the block was abandoned, because no member has it (decision 0020).
     case lost
 }
 
-/// What the store knows of a client's request number (C15).
+/// The result of duplicate detection for a client's request (C15).
 package enum Duplicate: Hashable, Sendable {
-    /// Not seen yet.
     case new
-    /// It is this record.
+    /// The request was logged as this record.
     case known(RecordNumber)
-    /// The session has said that it needs no answer to it any more.
+    /// The session has declared that it needs no answer to the request.
     case forgotten
 }
 
-/// How much a set, or a disk, holds.
+/// The data of a set or of a disk.
 package struct StoreUsage: Hashable, Sendable {
     /// Stored bytes of live extents.
     package var stored: UInt64 = 0
@@ -129,23 +125,23 @@ package struct StoreUsage: Hashable, Sendable {
     }
 }
 
-/// What a store tells its user. Effects are carried out in the order in which they come.
+/// The outputs of a store. The caller must perform the disk effects in order.
 package enum StoreOutput: Hashable, Sendable {
     case disk(DiskEffect)
     /// The superblock with the new incarnation is durable (C10).
     case identified(Superblock)
-    /// The index is there again; records may be prepared and read.
+    /// The index is loaded, and records may be prepared and read.
     case ready
     /// Every log number up to this one survives the loss of power (S2).
     case durable(through: LogNumber)
-    /// The answer to `read`: one for each block, from the first.
+    /// The answer to `read`, with one entry for each block.
     case read(token: UInt64, [StoredBlock])
     /// The answer to `loadRecord`; nil if later records replaced it or its bytes are damaged.
     case record(token: UInt64, Record?)
     /// The bytes of this record are damaged: fetch it from a peer and `repair` it (C17).
     case damaged(SetID, Epoch, RecordNumber)
-    /// After `stop`: the index is written down; the process may end.
+    /// The final checkpoint that `stop` requested has ended, and the process may exit.
     case stopped
-    /// Nothing will be written any more (S4).
+    /// The store has stopped permanently (S4).
     case failed(LogFailure)
 }

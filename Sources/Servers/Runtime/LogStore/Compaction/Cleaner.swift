@@ -1,31 +1,27 @@
-// What the cleaner of a disk knows: it moves the living records out of segments that are mostly
-// dead, so that these can be recycled.
-//
-//   idle -> cleaning (a segment: read, verify, append again; when all copies are durable, the
-//           next one) -> idle, when there is room enough, and little enough is dead, or no segment
-//           is worth it
+// The state of a disk's cleaner, which moves live records out of mostly dead segments so that they
+// can be recycled. It reads, verifies and appends the records of one *victim* segment, and takes
+// the next victim when all copies are durable. It stops when there is enough room and little dead
+// data, or when no segment is worth cleaning.
 //
 // Invariants:
-//  1. Records are moved with their set, epoch and number, committed or prepared: a copy is the same
-//     record at another place, and a replay that meets it does what a repair of the record does
-//     (decision 0011).
-//  2. The index names the old place until the copy is durable. The old segment is recycled by the
-//     rule for all segments: nothing is in it, and two checkpoints say so.
+//  1. A copy keeps the set, epoch and number of its record, whether committed or prepared. A replay
+//     treats the copy like a repair of the record (decision 0011).
+//  2. The index keeps the old position until the copy is durable. The victim is recycled like any
+//     segment, when two checkpoints show that it has no live records.
 //  3. Damaged records are reported, never copied (C17).
-//  4. One read is on its way at a time, and copies of a bounded size.
+//  4. One read is in flight at a time, and the bytes of the copies in flight are bounded.
 
 import Base
 
 /// How the cleaner of a disk is paced.
 package struct CleanerConfiguration: Hashable, Sendable {
-    /// It works while less than this part of the disk can be appended to, in percent, and while
-    /// more is dead than may be (DiskStoreRoom).
+    /// The cleaner runs while less than this percentage of the disk can be appended to. It also
+    /// runs while the log has too many dead bytes (DiskStoreRoom).
     package var startPercent: Int
-    /// Limits of what is folded; see `FoldQueue`.
+    /// The thresholds of compaction; see `FoldQueue`.
     package var foldRuns: Int
     package var foldRecords: Int
 
-    /// All fields at once.
     package init(
         startPercent: Int = Limits.cleaningPercent, foldRuns: Int = Limits.foldRuns,
         foldRecords: Int = Limits.foldRecords
@@ -37,55 +33,54 @@ package struct CleanerConfiguration: Hashable, Sendable {
     }
 }
 
-/// See the head of this file.
 struct Cleaner: Sendable {
-    /// One disk read, and the records that it is for.
+    /// One disk read, and the records that it covers.
     struct Part: Sendable {
         var operation: DiskOperation
         var offset: Int
         var items: ArraySlice<ScrubItem>
     }
-    /// So long a due read waits for the disk's other work.
+    /// The longest time for which a due read yields to other disk I/O.
     static let patience = Interval.milliseconds(20)
-    /// Bytes that it reads in a second while there is time.
+    /// The bytes read per second, unless room is urgently needed.
     static let rate = 64 << 20
-    /// Bytes of copies on their way to the disk, but for one read more.
+    /// The most bytes of copies in flight. One read may exceed it.
     static let window = 4 << 20
-    /// It gives up after so many victims without a gain.
+    /// The cleaner gives up after this many victims without a gain.
     static let attempts = 4
 
-    /// Segments that one look through the index is for.
+    /// The most victims for which one scan of the index collects records.
     static let victims = 8
     /// A fruitless search for victims pauses the next one this long for every 1,024 segments.
     static let searchPause = Interval.milliseconds(10)
 
-    /// The segment that is being emptied, and what of it is still to be read, by offset.
+    /// The segment that is being emptied, and its unread records by offset.
     var victim: LogSegment?
     var items: ArraySlice<ScrubItem> = []
-    /// Those that come after it, the next one last.
+    /// The remaining victims; the next one is last.
     var queue: [(segment: LogSegment, items: [ScrubItem])] = []
-    /// Looks for what lives in these.
+    /// The scan that collects the live records of the next victims.
     var scan: (victims: [LogSegment], scan: SegmentScan)?
     var part: Part?
     /// Bytes of copies that are not durable yet.
     var moving = 0
     var due = Instant.zero
-    /// When it wants to be called although nothing happened.
+    /// The time at which `clean` must be called, even without other events.
     var wake = Instant(nanoseconds: .max)
-    /// Generations of segments with things that can't be moved now, until the next checkpoint.
+    /// The generations of victims that could not be emptied. They are skipped until a checkpoint.
     var passed: [UInt64] = []
     /// There is nothing to clean, and no checkpoint would change that.
     var isStuck = false
-    /// There is nothing to clean before the newest checkpoint.
+    /// No segment before the newest checkpoint is worth cleaning.
     var isHungry = false
     var idle = IdleSegments()
     /// After a search for victims found none, the next one waits until this time.
     var nextSearch = Instant.zero
-    /// The most room that it has made so far, if nobody had used any.
+    /// The most room reached so far, corrected for the room that new records have used.
     var peak: UInt64 = 0
-    /// Victims since then.
+    /// The number of victims since `peak` last rose.
     var fruitless = 0
-    /// Bytes of new records when it gave up; there is nothing to gain before there are more.
+    /// The value of `report.appended` when the cleaner gave up. It rests until that value changes.
     var restsAt: UInt64?
     var report = CleaningReport()
 }

@@ -1,15 +1,15 @@
-// The cleaner at work; see Cleaner for what it must keep.
+// The cleaner's steps: choosing victims and moving their records. `Cleaner` lists the invariants.
 
 package import Base
 
 extension DiskStore {
-    /// What was logged and moved since the process began.
+    /// The bytes logged and moved since the process started.
     package var cleaningReport: CleaningReport { cleaner.report }
 
-    /// Bytes of log that living records take.
+    /// The bytes of log that live records take.
     package var living: UInt64 { UInt64(book.total) }
 
-    /// Goes on with cleaning if there is need; called at the end of each turn.
+    /// Continues the cleaning if it is needed. Called at the end of each turn.
     mutating func clean(_ now: Instant) -> [StoreOutput] {
         cleaner.wake = Instant(nanoseconds: .max)
         guard phase == .ready, cleaner.part == nil, cleaner.moving <= Cleaner.window else {
@@ -101,9 +101,9 @@ extension DiskStore {
         return victims
     }
 
-    /// The segments with the best of what one gives, how long it will stay so, and what it costs;
-    /// in need, those that give the most. They lie before the newest checkpoint, so that the next
-    /// one frees them.
+    /// The segments with the best cost-benefit score, which weighs dead bytes and age against live
+    /// bytes. If room is urgently needed, only dead bytes count. All victims precede the newest
+    /// checkpoint, so that the next one frees them.
     private func chooseVictims() -> [LogSegment] {
         let size = log.superblock?.segmentSize ?? 0
         if cleaner.restsAt == cleaner.report.appended { return [] }
@@ -118,9 +118,9 @@ extension DiskStore {
                 !book.isIdle(segment.number), !cleaner.passed.contains(segment.generation)
             else { continue }
             let live = book.liveBytes(segment.number)
-            // One that can't be emptied into what is left would only take it.
+            // A victim whose records do not fit the remaining room would only consume that room.
             guard live + least <= size, live + paddingBytes <= room else { continue }
-            // Segments that were opened after it.
+            // The age is the number of segments that were opened later.
             let age = min(segments.count - index, 1 << 16)
             let score = isUrgent ? size - live : (size - live) * age * 1_024 / (size + live)
             let place = best.sortedIndex(notBelow: { $0.score >= score })
@@ -130,7 +130,7 @@ extension DiskStore {
         return best.map(\.segment)
     }
 
-    /// Whether the record lives there, and is not known to be damaged.
+    /// Whether the record is live at this position, and not known to be damaged.
     private func isMovable(_ item: ScrubItem) -> Bool {
         guard let ledger = ledger(item.set), !ledger.rotten.contains(item.item.number) else {
             return false
@@ -143,7 +143,7 @@ extension DiskStore {
         }
     }
 
-    /// Reads the next records that lie close together, when it is time.
+    /// Reads the next run of adjacent records, if a read is due.
     private mutating func readCleaned(_ now: Instant) -> [StoreOutput] {
         let isUrgent = log.room < urgentRoom
         let isBusy = !reads.jobs.isEmpty || log.isWriting
@@ -152,7 +152,7 @@ extension DiskStore {
             return []
         }
         let (run, range) = Self.nextRun(of: cleaner.items)
-        // What does not fit into the last room stays; another segment may have less of it.
+        // Abandons a victim whose records do not fit. Another segment may have fewer live bytes.
         let moved = run.reduce(2 * Limits.groupAlignment) { $0 + $1.item.place.footprint }
         guard log.room > UInt64(moved) else {
             cleaner.items = []
@@ -171,7 +171,7 @@ extension DiskStore {
         ]
     }
 
-    /// What a cleaner's read found is appended again.
+    /// Verifies the records of a completed read, and appends them again.
     mutating func cleaned(_ result: DiskResult) -> [StoreOutput] {
         guard let part = cleaner.part else { return [] }
         cleaner.part = nil

@@ -1,64 +1,64 @@
-// Which blocks are to be folded: those made of so many extents that reading them, and listing them,
-// costs more than writing them once again. The store only finds them: the primary of the set reads
-// such a block and writes its content as a record of its own (decision 0008), which covers the
-// pieces on every member alike.
+// Finds the blocks to compact (fold). A block qualifies if reading and indexing its extents costs
+// more than rewriting it. The set's primary reads the block and writes it as a new record, which
+// replaces the extents on every member (decision 0008).
 //
-// With little space here, or at another member, a block is folded for less; see `foldRuns`.
+// The threshold falls when this disk or another member is short of space; see `foldRuns`.
 //
 // Invariants:
-//  1. The queue is bounded (S10). What did not fit, or could not be folded when its turn came, is
-//     found again after the next checkpoint, or soon where space is short.
-//  2. A fold may replace a block only as it was read: `isUnchanged` says so.
+//  1. The queue is bounded (S10). A block that did not fit or was skipped is found again after the
+//     next checkpoint, or sooner if space is short.
+//  2. A compaction replaces a block only if the block has not changed since the read
+//     (`isUnchanged`).
 
 package import Base
 import Blocks
 
-/// A block that is to be folded.
+/// A block to compact.
 package struct FoldTarget: Hashable, Sendable {
     package var set: SetID
     package var chunk: ChunkID
     package var block: Int
 }
 
-/// A block as it was when its content was read.
+/// The version of a block at the time of its read.
 package struct FoldBasis: Hashable, Sendable {
     package var target: FoldTarget
     package var newest: RecordNumber
     package var truncation: UInt32
 }
 
-/// Blocks that wait.
+/// The blocks that wait for compaction.
 struct FoldQueue: Sendable {
-    /// Blocks that are remembered.
+    /// The most blocks in the queue.
     static let bound = 4_096
-    /// Between the beginnings of two folds.
+    /// The time between the starts of two compactions.
     static let pause = Interval.milliseconds(2)
-    /// So long a due one waits for the disk's other work.
+    /// The longest time for which a due compaction yields to other disk I/O.
     static let patience = Interval.milliseconds(20)
-    /// Between two looks through the index for want of space.
+    /// The pause between two scans of the index while space is short.
     static let lookPause = Interval.milliseconds(100)
-    /// Without space, data waits so long for folding that gives none back.
+    /// On a full disk, new data waits this long for compaction to free space.
     static let hope = Interval.seconds(1)
-    /// Extents that one turn looks at.
+    /// The most extents that a scan visits in one turn.
     static let step = 1 << 14
 
     private var targets: [FoldTarget] = []
     private var known: Set<FoldTarget> = []
-    /// There are others.
+    /// The index may have candidates that are not in the queue.
     var isIncomplete = true
     var due = Instant.zero
-    /// The next slot of a look through the index.
+    /// The next slot of the current scan of the index.
     var cursor: Int?
-    /// What a block could have when the last look began.
+    /// The value of `foldRuns` for the last scan.
     var lookedFor = Int.max
     var nextLook = Instant.zero
-    /// Sets of which another member has no space, ascending.
+    /// The sets in which another member is full, ascending.
     var pressed: [SetID] = []
-    /// Since there is no space: the fewest living bytes so far, and until when there is hope.
+    /// While the disk is full: the fewest live bytes so far, and the deadline for further progress.
     private var shortage: (least: Int, until: Instant)?
-    /// When that ends.
+    /// The time at which `isHopeful` expires.
     private(set) var hopeEnds = Instant(nanoseconds: .max)
-    /// When it wants to look again.
+    /// The time of the next step of a scan.
     var wake = Instant(nanoseconds: .max)
     private(set) var isHopeful = true
 
@@ -94,7 +94,7 @@ struct FoldQueue: Sendable {
 }
 
 extension DiskStore {
-    /// When `nextFold` wants to be called although nothing happened.
+    /// The time at which `nextFold` must be called, even without other events.
     package func foldTime(_ now: Instant) -> Instant {
         guard phase == .ready, !folds.isEmpty, takesNumbered(data: Limits.groupAlignment) else {
             return Instant(nanoseconds: .max)
@@ -104,10 +104,10 @@ extension DiskStore {
         return isBusy ? max(now, folds.due + FoldQueue.patience) : now
     }
     private var isBusy: Bool { !reads.jobs.isEmpty || log.isWriting }
-    /// Writers wait for it.
+    /// Whether writers wait for compaction.
     private var isUrgent: Bool { foldRuns == 0 || !folds.pressed.isEmpty }
 
-    /// The next block that is to be folded, if it is time; nil else.
+    /// The next block to compact; nil if none is due.
     package mutating func nextFold(now: Instant) -> FoldBasis? {
         guard foldTime(now) <= now else { return nil }
         while let target = folds.next() {
@@ -123,18 +123,17 @@ extension DiskStore {
         return nil
     }
 
-    /// Whether a block may be written as this extent: without space, only if that saves some.
+    /// Whether the compacted extent may be written. On a full disk, it must save space.
     package func takesFold(_ basis: FoldBasis, _ extent: Extent) -> Bool {
         let pile = chunks[basis.target.chunk]?.entries(basis.target.block) ?? []
         let saved = pile.reduce(0) { $0 + $1.place.footprint } - extent.payload.count
         return hasRoom(forData: Limits.framePayload) || saved > Limits.groupAlignment
     }
-    /// It could not be folded now.
+    /// Notes that a block was skipped, so that a later scan finds it again.
     package mutating func skipFold() { folds.isIncomplete = true }
-    /// It was.
     package mutating func noteFold() { cleaner.report.folded += 1 }
 
-    /// Whether a block is still as it was, and no record that is not committed changes it.
+    /// Whether the block still matches `basis`, and no uncommitted record changes it.
     package func isUnchanged(_ basis: FoldBasis) -> Bool {
         let target = basis.target
         guard let ledger = ledger(target.set), chunks[target.chunk]?.set == target.set,
@@ -152,7 +151,7 @@ extension DiskStore {
         }
     }
 
-    /// A record became part of a block.
+    /// Queues the block of a newly committed extent if the block needs compaction.
     mutating func notePile(_ set: SetID, _ extent: Extent) {
         guard phase == .ready, let pile = chunks[extent.chunk]?.entries(Int(extent.block)),
             wantsFold(pile, set)
@@ -160,7 +159,7 @@ extension DiskStore {
         folds.add(FoldTarget(set: set, chunk: extent.chunk, block: Int(extent.block)))
     }
 
-    /// Another member of the set has no space, or has it again.
+    /// Notes whether another member of the set is full.
     package mutating func press(_ set: SetID, _ isPressed: Bool) {
         let place = folds.pressed.sortedIndex(notBelow: { $0 < set })
         let isKnown = place < folds.pressed.count && folds.pressed[place] == set
@@ -173,8 +172,7 @@ extension DiskStore {
         }
     }
 
-    /// Looks through the index once more if there is need, some of it in each turn; says when it
-    /// wants to be called again.
+    /// Scans a part of the index if space is short. Returns the time of the next call.
     mutating func findFolds(_ now: Instant) -> Instant {
         guard phase == .ready else { return Instant(nanoseconds: .max) }
         let runs = folds.pressed.isEmpty ? foldRuns : 0
@@ -189,7 +187,7 @@ extension DiskStore {
         }
         lookForFolds()
         if folds.cursor != nil { return now }
-        // A twentieth of the time at the most.
+        // The pause limits scans to a twentieth of the time.
         folds.nextLook =
             now + FoldQueue.lookPause + .microseconds(100) * Int64(chunks.slots.count)
         return Instant(nanoseconds: .max)
@@ -230,8 +228,8 @@ extension DiskStore {
         }
     }
 
-    /// Whether a block is worth it: too many extents, or too many that don't begin where the one
-    /// before ends, or they cover the whole block without need of any that does so alone.
+    /// Whether a block needs compaction: it has too many extents or too many discontiguous runs, or
+    /// its partial extents cover the whole block. If space is short, a saving is enough.
     private func wantsFold(_ pile: ArraySlice<ExtentEntry>, _ set: SetID) -> Bool {
         if pile.count < 2 || pile.contains(where: \.isLost) && pile.map(\.layer).showLoss {
             return false
@@ -258,7 +256,7 @@ extension DiskStore {
         return covered == Limits.block
     }
 
-    /// Whether a block takes less space as one extent, and not just a little.
+    /// Whether one extent would take substantially less space than the block's current extents.
     private func savesSpace(_ pile: ArraySlice<ExtentEntry>) -> Bool {
         let (all, stored, visible) = pile.reduce((0, 0, 0)) {
             ($0.0 + $1.place.footprint, $0.1 + Int($1.stored), $0.2 + Int($1.visible))

@@ -7,7 +7,7 @@ struct ArchiveIndex: Sendable {
     /// In ascending order of chunks.
     fileprivate var entries: [(place: LayoutChunk, usage: StoreUsage)] = []
 
-    /// Follows a change of a chunk. `state` is nil if the chunk was removed.
+    /// Updates the entry of a chunk. `state` is nil if the chunk was removed.
     mutating func update(_ chunk: ChunkID, to state: ChunkState?) {
         entries.removeAll { $0.place.chunk == chunk }
         guard let state else { return }

@@ -1,21 +1,20 @@
-// 16 chunks of the index, packed: each is coded by what differs from the one before
-// (FORMATS.md, *chunk group*). Chunks with few extents have them in the code; what others have
-// is beside it, in packed pages.
+// A packed group of 16 chunks of the index. Each chunk is delta-encoded against the previous one
+// (FORMATS.md, *chunk group*). A chunk with few extents has them inline. Other chunks keep their
+// extents in separate packed pages.
 //
-// Invariant: a group can be unpacked: it was packed here, or checked when it was read.
+// Invariant: a group can be unpacked, because it was packed here or validated when it was read.
 
 import Base
 
-/// See the head of this file.
 struct ChunkGroup: Sendable {
-    /// Chunks of a group.
+    /// The number of chunks in a group.
     static let size = 16
-    /// Extents that are coded with their chunk.
+    /// The most extents that are encoded inline.
     static let fewExtents = 16
-    /// More bytes than any has.
+    /// An upper bound of the encoded size.
     static let bound = 64 << 10
 
-    /// What a chunk has that is not coded with it.
+    /// The trims and pages of a chunk that are not encoded inline.
     struct Rest: Sendable {
         var trims: [ChunkTrim]
         var pages: [IndexPage]
@@ -30,15 +29,15 @@ struct ChunkGroup: Sendable {
     }
 
     let bytes: [UInt8]
-    /// Slots of it.
+    /// The number of slots.
     let count: Int
-    /// Of the chunks that have one, in their order.
+    /// One entry for each chunk that has a `Rest`, in slot order.
     let rests: [Rest]
-    /// Bytes of memory, about.
+    /// The approximate bytes of memory.
     let memory: Int
-    /// Chunks are of these sets, and maybe not of all between; nil without any chunk.
+    /// A range that includes the sets of all chunks; nil if there is no chunk.
     private let sets: ClosedRange<SetID>?
-    /// The same for the segments that hold the chunks' records.
+    /// A range that includes the segments of all their records.
     let segments: ClosedRange<UInt32>?
 
     /// Packs chunks, and their pages.
@@ -52,7 +51,7 @@ struct ChunkGroup: Sendable {
                 rests.append(Rest(trims: chunk.trims, pages: chunk.pages.map { $0.packed() }))
             }
         }
-        // No more memory than it needs.
+        // The copy drops the writer's spare capacity.
         self.init(writer.withBytes { Array($0) }, chunks, rests)
     }
 
@@ -76,11 +75,11 @@ struct ChunkGroup: Sendable {
         ) { $0 + $1.memory }
     }
 
-    /// A group as it comes out of a checkpoint: its bytes first, then the rest of some chunks.
+    /// A group that is being loaded from a checkpoint. The pages and trims follow its bytes.
     struct Draft {
         private let bytes: [UInt8]
         private(set) var chunks: [ChunkState?] = []
-        /// The places of those that have a rest.
+        /// The positions of the chunks that have a `Rest`.
         private var incomplete: [Int] = []
 
         init(_ bytes: ArraySlice<UInt8>) throws(DecodeError) {
@@ -97,7 +96,7 @@ struct ChunkGroup: Sendable {
             }
             if chunks.isEmpty { throw .truncated }
         }
-        /// Adds a page to a chunk; tells whose it is.
+        /// Adds a page to a chunk, and returns the chunk's set.
         mutating func add(
             _ page: PackedPage, _ entries: [ExtentEntry], _ place: Int
         ) throws(DecodeError) -> SetID? {
@@ -112,7 +111,7 @@ struct ChunkGroup: Sendable {
             }
             chunks[place]?.trims += trims
         }
-        /// The group, when all is there; nil if the rest of a chunk is missing.
+        /// The complete group; nil if a chunk lacks its `Rest`.
         var group: ChunkGroup? {
             let rests = incomplete.map { place in
                 Rest(trims: chunks[place]?.trims ?? [], pages: chunks[place]?.pages ?? [])
@@ -124,7 +123,7 @@ struct ChunkGroup: Sendable {
     /// False if no chunk of the set is here.
     func mayHave(_ set: SetID) -> Bool { sets?.contains(set) ?? false }
 
-    /// What is in its slots.
+    /// The content of each slot; nil for a free one.
     var chunks: [ChunkState?] {
         var chunks: [ChunkState?] = []
         chunks.reserveCapacity(count)
@@ -134,7 +133,6 @@ struct ChunkGroup: Sendable {
         }
         return chunks
     }
-    /// What is in one of its slots.
     func chunk(_ place: Int) -> ChunkState? {
         var found: ChunkState?
         var left = place
@@ -145,7 +143,7 @@ struct ChunkGroup: Sendable {
         }
         return found
     }
-    /// The places of the chunks that have a rest.
+    /// The positions of the chunks that have a `Rest`.
     var places: [Int] {
         if rests.isEmpty { return [] }
         var places: [Int] = []
@@ -158,7 +156,7 @@ struct ChunkGroup: Sendable {
         return places
     }
 
-    /// Calls `body` with each chunk without its rest, and that, until it says false.
+    /// Calls `body` with the inline part and the `Rest` of each chunk, until it returns false.
     private func visit(_ body: (ChunkState?, Rest?) -> Bool) {
         var reader = ByteReader(bytes)
         var coder = ChunkCoder()
@@ -188,7 +186,7 @@ private enum ChunkForm: UInt8 {
     case nothing = 0
     case one = 32
     case few = 64
-    /// Elsewhere, and the trims too.
+    /// The extents and the trims are in a `Rest`.
     case rest = 96
 
     init(_ chunk: ChunkState) {
@@ -206,7 +204,7 @@ private enum ChunkForm: UInt8 {
     }
 }
 
-/// How a chunk differs from the one before: a byte with this and its form, and what follows it.
+/// The first byte of an encoded chunk: its form, and how it differs from the previous chunk.
 private struct ChunkFlags: OptionSet {
     let rawValue: UInt8
     /// The next chunk of the same file.
@@ -216,18 +214,18 @@ private struct ChunkFlags: OptionSet {
     static let hasTruncation = ChunkFlags(rawValue: 8)
     static let form: UInt8 = 96
     static let unknown: UInt8 = 16
-    /// No chunk: alone.
+    /// Marks a free slot. No other bit is set.
     static let free: UInt8 = 128
 }
 
-/// Writes chunks of a group, or reads them, one after the other.
+/// Encodes or decodes the chunks of a group in order.
 private struct ChunkCoder {
-    /// The chunk before, and the extent before.
+    /// The previous chunk and the previous extent.
     private var id = ChunkID(inode: InodeID(rawValue: 0), index: 0, version: 0)
     private var set = SetID(rawValue: 0)
     private var extent = ExtentEntry()
 
-    /// True if the chunk has extents or trims that are not here.
+    /// Returns whether the chunk needs a `Rest`.
     mutating func write(_ chunk: ChunkState?, into writer: inout ByteWriter) -> Bool {
         guard let chunk else {
             writer.write(ChunkFlags.free)
@@ -260,7 +258,7 @@ private struct ChunkCoder {
         return false
     }
 
-    /// Without what the chunk has elsewhere; nil: the slot is free.
+    /// Decodes a chunk without its `Rest`. The chunk is nil for a free slot.
     mutating func read(
         from reader: inout ByteReader
     ) throws(DecodeError) -> (chunk: ChunkState?, hasRest: Bool) {

@@ -1,10 +1,10 @@
-// The index of a disk's committed data: for each chunk the extents that are visible, and where
-// their records are.
+// The index of a disk's committed data: each chunk's visible extents and their positions in the
+// log.
 // Invariants:
-//  1. The extents of one block are in the order of their record numbers: later ones lie above.
+//  1. The extents of a block are ordered by record number, and later ones overlay earlier ones.
 //  2. An extent that a single later one covers is not listed.
 //  3. `SegmentBook` counts each listed extent once.
-//  4. A copy that has the listed extents and trims, and no others, has the same content (C9).
+//  4. A replica that has exactly the listed extents and trims has the same content (C9).
 
 import Base
 
@@ -14,7 +14,7 @@ struct ExtentEntry: Hashable, Sendable {
     var epoch = Epoch.none
     var segment: UInt32 = 0
     var offset: UInt32 = 0
-    /// Content bytes that were not truncated away, from the start; 0: it is none.
+    /// The length of the content that no truncation has removed; 0 in an empty entry.
     var visible: UInt32 = 0
     /// Bytes of the payload.
     var stored: UInt32 = 0
@@ -25,7 +25,7 @@ struct ExtentEntry: Hashable, Sendable {
     /// Content bytes - 1.
     var last: UInt16 = 0
 
-    /// None.
+    /// An empty entry.
     init() {}
 
     init(_ extent: Extent, number: RecordNumber, epoch: Epoch, place: LogPlace) {
@@ -41,7 +41,7 @@ struct ExtentEntry: Hashable, Sendable {
         last = UInt16(extent.length - 1)
     }
 
-    /// Its bytes were given up (decision 0020).
+    /// Whether the extent's data was abandoned (decision 0020).
     var isLost: Bool { stored == 0 }
     var layer: BlockLayer {
         BlockLayer(range: Int(start)..<Int(start) + Int(visible), isLost: isLost)
@@ -53,12 +53,12 @@ struct ExtentEntry: Hashable, Sendable {
     }
     /// The first byte in the chunk.
     var position: Int { Int(block) * Limits.block + Int(start) }
-    /// Whether all visible bytes of `other`, of the same block, lie below this one's.
+    /// Whether this extent hides all visible bytes of `other`, an extent of the same block.
     func covers(_ other: ExtentEntry) -> Bool {
         start <= other.start
             && Int(start) + Int(visible) >= Int(other.start) + Int(other.visible)
     }
-    /// Takes away the bytes of the chunk from `end` on; false if nothing is left.
+    /// Removes the bytes from chunk offset `end` on. Returns false if none remain.
     mutating func clip(to end: Int) -> Bool {
         let left = end - position
         if left <= 0 { return false }
@@ -67,10 +67,10 @@ struct ExtentEntry: Hashable, Sendable {
     }
 }
 
-/// A range of a block, as it lies over others.
+/// The range of a block that one extent overlays.
 struct BlockLayer {
     var range: Range<Int>
-    /// Its bytes were given up (decision 0020).
+    /// Whether the extent's data was abandoned (decision 0020).
     var isLost: Bool
 }
 
@@ -82,7 +82,7 @@ extension Piece {
 }
 
 extension [BlockLayer] {
-    /// Whether something of a lost layer is not covered by those that lie over it, together.
+    /// Whether a part of a lost layer is visible through the intact layers above it.
     var showLoss: Bool {
         indices.contains { index in
             guard self[index].isLost else { return false }
@@ -97,14 +97,14 @@ extension [BlockLayer] {
     }
 }
 
-/// What lives in each segment: how many things, and how many bytes of log they are worth.
+/// The number of live records in each segment, and the bytes of log that they take.
 struct SegmentBook: Sendable {
     /// By the number of the segment's file.
     private var things: [Int] = []
     private var bytes: [Int] = []
     /// Bytes of all segments.
     private(set) var total = 0
-    /// Segments that gained their first thing or lost their last, until `takeChanges`.
+    /// The segments that gained their first record or lost their last one since `takeChanges`.
     private var changed: Set<UInt32> = []
 
     var hasChanges: Bool { !changed.isEmpty }
@@ -133,22 +133,21 @@ struct SegmentBook: Sendable {
         precondition(
             things[segment] >= 0 && bytes[segment] >= 0, "a segment lost more than it had")
     }
-    /// The segments with living things, in ascending order.
+    /// The segments with live records, in ascending order.
     var used: [UInt32] { things.indices.filter { things[$0] > 0 }.map { UInt32($0) } }
     func isIdle(_ segment: UInt32) -> Bool { records(segment) == 0 }
-    /// The number of things that live in a segment.
+    /// The number of live records in a segment.
     func records(_ segment: UInt32) -> Int {
         Int(segment) < things.count ? things[Int(segment)] : 0
     }
-    /// Bytes of log that a segment's living things take.
     func liveBytes(_ segment: UInt32) -> Int {
         Int(segment) < bytes.count ? bytes[Int(segment)] : 0
     }
 }
 
 extension LogPlace {
-    /// Bytes of log that the record costs: its own, and two copies of its headers, in the group
-    /// after it and in the footer.
+    /// The bytes of log that the record takes, including the copies of its headers in the next
+    /// group and in the footer.
     var footprint: Int {
         let gap = payloadLength < Limits.largePayload ? 0 : Limits.sectorGap
         return align(length, Limits.recordAlignment) + gap

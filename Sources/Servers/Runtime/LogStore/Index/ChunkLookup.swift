@@ -1,23 +1,22 @@
-// Where a disk's chunks are in its table, by their names: 9 to 18 bytes each.
+// Maps chunk IDs to the slots of a disk's chunk table, with 9 to 18 bytes for each chunk.
 //
 // Invariants:
 //  1. The lookup is never iterated (T2).
-//  2. No change moves more than one shard.
+//  2. A change rehashes at most one shard.
 
 package import Base
 
-/// Finds the slots of chunks, whose names are kept elsewhere: hash tables with linear probing,
-/// each filled to seven eighths at the most.
+/// Sharded hash tables with linear probing, each at most 7/8 full. The IDs are stored in the slots.
 package struct ChunkLookup: Sendable {
     private struct Shard: Sendable {
-        /// A power of two of them: the lower half of the hash, above the slot + 1; 0: empty.
+        /// The count is a power of two. A cell has 32 bits of the hash above slot + 1; 0 is empty.
         var cells: [UInt64] = []
         var count = 0
 
         static func cell(_ hash: UInt64, _ slot: Int) -> UInt64 { hash << 32 | UInt64(slot + 1) }
         static func slot(_ cell: UInt64) -> Int { Int(cell & 0xFFFF_FFFF) - 1 }
 
-        /// Where the run of cells begins in which a hash can be.
+        /// The first cell to probe for a hash.
         func home(_ hash: UInt64) -> Int { Int(hash & 0xFFFF_FFFF) & (cells.count - 1) }
         func next(_ cell: Int) -> Int { (cell + 1) & (cells.count - 1) }
 
@@ -31,19 +30,19 @@ package struct ChunkLookup: Sendable {
             }
             return nil
         }
-        /// Makes room in an empty one.
+        /// Allocates the cells of an empty shard.
         mutating func reserve(_ count: Int) {
             if count == 0 { return }
             var size = 8
             while size / 8 * 7 < count { size *= 2 }
             cells = Array(repeating: 0, count: size)
         }
-        /// Takes a cell that `arrange` puts where it belongs.
+        /// Adds a cell at a temporary position. `arrange` must follow.
         mutating func gather(_ cell: UInt64) {
             cells[count] = cell
             count += 1
         }
-        /// False if two of the cells are the same.
+        /// Moves the gathered cells to their positions. Returns false if it finds a duplicate.
         mutating func arrange(_ areSame: (UInt64, UInt64) -> Bool) -> Bool {
             let all = Array(cells[..<count])
             for place in all.indices { cells[place] = 0 }
@@ -96,13 +95,12 @@ package struct ChunkLookup: Sendable {
     private static let shardBits = 8
     private var shards = Array(repeating: Shard(), count: 1 << shardBits)
 
-    /// Without any chunk.
     package init() {}
 
-    /// Of chunks in their slots, by the hashes of their names; 0: the slot is free. nil if one is
-    /// there twice, as `areSame` says of two slots.
+    /// Builds the lookup from the hash of each slot's chunk, with 0 for a free slot. Returns nil if
+    /// `areSame` finds one chunk in two slots.
     package init?(_ hashes: [UInt64], _ areSame: (Int, Int) -> Bool) {
-        // Shard by shard, so that each is filled while it is in the processor's cache.
+        // Fills one shard at a time, so that the shard stays in the CPU cache.
         var counts = Array(repeating: 0, count: shards.count)
         for hash in hashes where hash != 0 { counts[Self.shard(hash)] += 1 }
         for shard in shards.indices { shards[shard].reserve(counts[shard]) }
@@ -117,7 +115,7 @@ package struct ChunkLookup: Sendable {
         }
     }
 
-    /// The same in every process (T1), never 0.
+    /// The hash is the same in every process (T1), and is never 0.
     package static func hash(_ chunk: ChunkID) -> UInt64 {
         var mixed = chunk.inode.rawValue &* 0x9E37_79B9_7F4A_7C15
         mixed ^= UInt64(chunk.index) << 32 | UInt64(chunk.version)
@@ -127,18 +125,18 @@ package struct ChunkLookup: Sendable {
     }
     private static func shard(_ hash: UInt64) -> Int { Int(hash >> (64 - shardBits)) }
 
-    /// The slot of a chunk; `isThere` tells whether it is in that slot.
+    /// Returns the slot of a chunk. `isThere` checks whether a candidate slot has the chunk.
     package func find(_ chunk: ChunkID, _ isThere: (Int) -> Bool) -> Int? {
         let hash = Self.hash(chunk)
         return shards[Self.shard(hash)].find(hash, isThere)
     }
-    /// Adds a chunk that is not there.
+    /// The chunk must be absent.
     package mutating func insert(_ chunk: ChunkID, _ slot: Int) {
         precondition(slot < Int(UInt32.max), "too many chunks")
         let hash = Self.hash(chunk)
         shards[Self.shard(hash)].insert(hash, slot)
     }
-    /// Takes out a chunk that is there, in this slot.
+    /// The chunk must be present in this slot.
     package mutating func remove(_ chunk: ChunkID, _ slot: Int) {
         let hash = Self.hash(chunk)
         shards[Self.shard(hash)].remove(hash, slot)

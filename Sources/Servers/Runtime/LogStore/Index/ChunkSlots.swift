@@ -1,28 +1,26 @@
 // The slots of a disk's chunks, in groups of 16.
 //
 // Invariants:
-//  1. The order of the slots is that of their making.
-//  2. No change moves more than one segment's groups.
+//  1. Slots are numbered in the order of their creation.
+//  2. A change copies at most one array of `segment` groups.
 //  3. All groups but the last one are full; a slot without a chunk is free.
 
 import Base
 
-/// See the head of this file.
 struct ChunkSlots: Sendable {
     private enum Group: Sendable {
-        /// Its memory is counted as it was before.
+        /// An unpacked group. `memory` is its size when it was last packed.
         case open([ChunkState?], memory: Int)
         case packed(ChunkGroup)
     }
     /// Groups that are copied together when one of them changes while a checkpoint is written.
     private static let segment = 64
     private var segments: [[Group]] = []
-    /// All slots.
+    /// The number of slots, including free ones.
     private(set) var count = 0
-    /// Bytes of memory that the groups take, packed.
+    /// The bytes of memory that the groups take in packed form.
     private(set) var memory = 0
 
-    /// How many groups there are.
     var groups: Int { (count + ChunkGroup.size - 1) / ChunkGroup.size }
 
     private subscript(group number: Int) -> Group {
@@ -30,14 +28,14 @@ struct ChunkSlots: Sendable {
         set { segments[number / Self.segment][number % Self.segment] = newValue }
     }
 
-    /// What is in the slots of a group, from its first; nil: free.
+    /// The content of each slot of a group; nil for a free slot.
     func chunks(ofGroup number: Int) -> [ChunkState?] {
         switch self[group: number] {
         case .open(let chunks, _): chunks
         case .packed(let group): group.chunks
         }
     }
-    /// A group as it is, or as it would be, packed.
+    /// The packed form of a group, even if the group is open.
     func packed(_ number: Int) -> ChunkGroup {
         switch self[group: number] {
         case .open(let chunks, _): ChunkGroup(chunks)
@@ -52,15 +50,15 @@ struct ChunkSlots: Sendable {
         }
     }
 
-    /// The names of a set's chunks, in the order of the slots.
+    /// The IDs of a set's chunks, in slot order.
     func ids(of set: SetID) -> [ChunkID] {
         var found: [ChunkID] = []
         visit(set) { found.append($0.id) }
         return found
     }
-    /// Calls `body` with chunks from a slot on, until nothing is left of `left`, of which each slot
-    /// takes one, and `body` more; true at the end. Skips packed groups without records in wanted
-    /// segments.
+    /// Calls `body` with the chunks from `slot` on, until the budget `left` is spent. Each slot
+    /// costs 1, and `body` may charge more. Skips packed groups without records in wanted segments.
+    /// Returns true after the last slot.
     func visit(
         from slot: inout Int, _ left: inout Int,
         where isWanted: (ClosedRange<UInt32>) -> Bool = { _ in true },
@@ -97,19 +95,19 @@ struct ChunkSlots: Sendable {
     func isOpen(_ slot: Int) -> Bool {
         if case .open = self[group: slot / ChunkGroup.size] { true } else { false }
     }
-    /// Changes a chunk of an open group in place; returns what `body` does.
+    /// Changes a chunk of an open group in place, and returns the result of `body`.
     mutating func change<Result>(
         _ slot: Int, _ body: (inout ChunkState) -> Result
     ) -> Result? {
         change(group: slot) { chunks, place in
             guard var chunk = chunks[place] else { return nil }
-            // Nothing else holds it meanwhile.
+            // Keeps the reference unique, so that the change copies nothing.
             chunks[place] = nil
             defer { chunks[place] = chunk }
             return body(&chunk)
         }
     }
-    /// Puts a chunk, or none, into a slot of an open group, or behind its last.
+    /// Sets or frees a slot of an open group, or appends a slot.
     mutating func put(_ chunk: ChunkState?, _ slot: Int) {
         let isNew = slot == count
         if isNew { count += 1 }
@@ -129,7 +127,7 @@ struct ChunkSlots: Sendable {
         return body(&chunks, slot % ChunkGroup.size)
     }
 
-    /// Adds a packed group; false if the last one is not full.
+    /// Appends a packed group. Returns false if the previous group is not full.
     mutating func append(_ group: ChunkGroup) -> Bool {
         guard count % ChunkGroup.size == 0 else { return false }
         memory += group.memory
@@ -142,7 +140,7 @@ struct ChunkSlots: Sendable {
         segments[segments.count - 1].append(group)
     }
 
-    /// Opens a group, or makes it, behind the last; false if it is open.
+    /// Unpacks a group, or appends a new one. Returns false if the group is already open.
     mutating func open(_ number: Int) -> Bool {
         if number == groups {
             append(Group.open([], memory: 0))
@@ -152,7 +150,6 @@ struct ChunkSlots: Sendable {
         self[group: number] = .open(group.chunks, memory: group.memory)
         return true
     }
-    /// Packs an open group.
     mutating func pack(_ number: Int) {
         guard case .open(let chunks, let before) = self[group: number] else { return }
         let group = ChunkGroup(chunks)

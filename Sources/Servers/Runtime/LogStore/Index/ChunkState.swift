@@ -1,6 +1,6 @@
-// One chunk in the index: what is visible of it, where that lies, and what was cut off.
+// One chunk in the index: its visible extents, their positions in the log, and its truncations.
 //
-// Invariant: an open page and a packed one mean the same.
+// Invariant: packing a page does not change its content.
 
 import Base
 
@@ -8,28 +8,27 @@ import Base
 struct ChunkTrim: Hashable, Sendable {
     var number: RecordNumber
     var truncation: UInt32
-    /// The first byte of the chunk that it took away.
+    /// The chunk offset of the first removed byte.
     var from: UInt32
 }
 
-/// One chunk.
 struct ChunkState: Sendable {
-    /// Trims that are remembered, but for those that an extent tells of.
+    /// The most trims to keep. A trim at which a visible extent ends may exceed the limit.
     static let trims = 64
     var id: ChunkID
     var set: SetID
     /// The highest truncation number whose trim was applied.
     var truncation: UInt32 = 0
-    /// Ascending by number; without those of which a later one took away at least as much.
+    /// Ascending by number. A trim is omitted if a later one removed at least as much.
     var trims: [ChunkTrim] = []
     var form = Form.none
-    /// The pages that were opened, a bit for each, until they are packed again.
+    /// One bit for each page that was unpacked and has not been packed again.
     private(set) var opened: UInt32 = 0
 
-    /// What is listed. The one extent of a small file needs no arrays.
+    /// The extents. The single extent of a small file needs no array.
     enum Form: Sendable {
         case none
-        /// It is in the first page.
+        /// A single extent in the first page.
         case one(ExtentEntry)
         case many([IndexPage])
     }
@@ -39,7 +38,7 @@ struct ChunkState: Sendable {
         self.set = set
     }
 
-    /// As many as are needed.
+    /// The pages up to the last one with an extent.
     var pages: [IndexPage] {
         switch form {
         case .none: []
@@ -48,7 +47,6 @@ struct ChunkState: Sendable {
         }
     }
 
-    /// How many there are.
     var pageCount: Int {
         switch form {
         case .none: 0
@@ -60,8 +58,8 @@ struct ChunkState: Sendable {
     /// The one entry of a small file.
     var only: ExtentEntry? { if case .one(let entry) = form { entry } else { nil } }
 
-    /// Calls `body` with each entry, ascending; without those of pages in whose segments, as
-    /// `isWanted` says, nothing is.
+    /// Calls `body` with each entry in ascending order. Skips a packed page if `isWanted` rejects
+    /// its range of segments.
     func visit(
         where isWanted: (ClosedRange<UInt32>) -> Bool = { _ in true },
         _ body: (ExtentEntry) -> Void
@@ -104,7 +102,7 @@ struct ChunkState: Sendable {
         }
     }
 
-    /// Takes the pages out, to be changed in place: nothing else holds them meanwhile.
+    /// Moves the pages out, so that they are uniquely referenced and can change in place.
     private mutating func takePages() -> [IndexPage] {
         defer { form = .none }
         return pages
@@ -142,7 +140,7 @@ struct ChunkState: Sendable {
         form = .many(pages)
     }
 
-    /// Lays an extent over, or under, the others of its block by its number.
+    /// Inserts an extent among those of its block, in the order of the record numbers.
     mutating func insert(
         _ entry: ExtentEntry, _ usage: inout StoreUsage, _ book: inout SegmentBook
     ) {
@@ -154,7 +152,7 @@ struct ChunkState: Sendable {
         change(page..<page + 1) { $0.lay(entry, &usage, &book) }
     }
 
-    /// Adds a page that comes after all others, or the rest of the last one; false if it does not.
+    /// Appends a page, or continues the last one. Returns false if the entries are out of order.
     mutating func append(_ packed: PackedPage, _ entries: [ExtentEntry]) -> Bool {
         let page = packed.head.page
         var pages = takePages()
@@ -169,7 +167,7 @@ struct ChunkState: Sendable {
         return true
     }
 
-    /// Takes away the bytes from `trim.from` on of all extents below its number.
+    /// Removes the bytes from `trim.from` on from all extents that are older than the trim.
     mutating func apply(
         _ trim: ChunkTrim, _ usage: inout StoreUsage, _ book: inout SegmentBook
     ) {
@@ -212,14 +210,13 @@ struct ChunkState: Sendable {
             }
     }
 
-    /// Takes everything away.
     mutating func clear(_ usage: inout StoreUsage, _ book: inout SegmentBook) {
         visit { usage.forget($0, &book) }
         form = .none
         trims = []
     }
 
-    /// Takes away the extents of one record.
+    /// Removes the extents of one record.
     mutating func remove(
         _ number: RecordNumber, of block: UInt16, _ usage: inout StoreUsage,
         _ book: inout SegmentBook
@@ -233,7 +230,7 @@ struct ChunkState: Sendable {
 }
 
 extension [ExtentEntry] {
-    /// Lays an extent over, or under, the others of its block by its number.
+    /// Inserts an extent in the order of the record numbers, and omits covered extents.
     fileprivate mutating func lay(
         _ entry: ExtentEntry, _ usage: inout StoreUsage, _ book: inout SegmentBook
     ) {
@@ -244,7 +241,7 @@ extension [ExtentEntry] {
             while place < index.upperBound {
                 let other = self[place]
                 if other.number == entry.number {
-                    // The same record again, after a repair: it has a new place.
+                    // A new copy of the same record. Only the position changes.
                     var moved = entry
                     moved.visible = other.visible
                     usage.forget(other, &book)

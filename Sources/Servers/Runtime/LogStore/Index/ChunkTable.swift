@@ -1,13 +1,12 @@
-// All chunks of a disk. A disk of small files has millions of them with one extent each: such a
-// chunk takes about 40 bytes, a third of them where it is looked up (decision 0021).
+// All chunks of a disk. A disk of small files has millions of chunks with one extent each. Such a
+// chunk takes about 40 bytes, a third of them in the lookup (decision 0021).
 //
 //   ChunkLookup: chunk -> slot     ChunkSlots: slot -> chunk, in groups of 16, packed or open
 //
-// Invariant: groups that are open, and pages that were opened to be changed, are in their ring.
+// Invariant: every open group is in `openGroups`, and every unpacked page is in `openPages`.
 
 import Base
 
-/// All chunks of a disk.
 struct ChunkTable: Sendable {
     private(set) var slots = ChunkSlots()
     private var free: [UInt32] = []
@@ -19,17 +18,17 @@ struct ChunkTable: Sendable {
         var page: UInt8
     }
 
-    /// Bytes of memory that what is there needs, about; without what is open.
+    /// The approximate bytes of memory, without the overhead of open groups and pages.
     var memory: Int { slots.memory + (slots.count - free.count) * Self.lookupBytes }
-    /// Of one chunk where it is looked up: a cell in a table that is half to almost full.
+    /// The mean lookup bytes of a chunk: one cell in a table that is between half and 7/8 full.
     private static let lookupBytes = 14
 
     init(_ configuration: IndexConfiguration) {
         openGroups = Ring(configuration.openGroups)
         openPages = Ring(configuration.openPages)
     }
-    /// Of packed slots, and the hashes of what is in them, 0 in a free one; nil if a chunk is in
-    /// two of them.
+    /// Builds a table from packed slots and the hash of each slot's chunk, with 0 for a free slot.
+    /// Returns nil if a chunk is in two slots.
     init?(_ slots: ChunkSlots, _ hashes: [UInt64], _ configuration: IndexConfiguration) {
         self.init(configuration)
         let areSame = { slots[$0]?.id == slots[$1]?.id }
@@ -43,7 +42,7 @@ struct ChunkTable: Sendable {
         lookup.find(chunk) { slots[$0]?.id == chunk }
     }
     subscript(chunk: ChunkID) -> ChunkState? {
-        // A packed one is unpacked once for the look and the answer.
+        // Unpacks the chunk only once, for both the comparison and the result.
         var found: ChunkState?
         let slot = lookup.find(chunk) { slot in
             found = slots[slot]
@@ -52,7 +51,7 @@ struct ChunkTable: Sendable {
         return slot == nil ? nil : found
     }
 
-    /// Puts a chunk into a free slot, or behind the last one.
+    /// Puts a chunk into a free slot, or into a new one.
     private mutating func add(_ chunk: ChunkID, of set: SetID) -> Int {
         let slot = free.popLast().map { Int($0) } ?? slots.count
         open(slot)
@@ -61,8 +60,7 @@ struct ChunkTable: Sendable {
         return slot
     }
 
-    /// Changes a chunk in place, making it first where it is missing. A chunk of another set
-    /// stays unchanged.
+    /// Changes a chunk in place, and creates it if needed. A chunk of another set is not changed.
     mutating func change(
         _ chunk: ChunkID, of set: SetID, _ usage: inout StoreUsage, _ book: inout SegmentBook,
         _ body: (inout ChunkState, inout StoreUsage, inout SegmentBook) -> Void
@@ -91,13 +89,13 @@ struct ChunkTable: Sendable {
         usage.chunks -= 1
     }
 
-    /// Opens a slot's group, and packs the one that was opened first where there are too many.
+    /// Opens a slot's group. If too many groups are open, packs the oldest one.
     private mutating func open(_ slot: Int) {
         let group = slot / ChunkGroup.size
         guard slots.open(group), let oldest = openGroups.add(group) else { return }
         slots.pack(oldest)
     }
-    /// Pages of a chunk were opened: packs those that were opened first.
+    /// Registers a chunk's newly opened pages. If too many are open, packs the oldest ones.
     private mutating func note(_ opened: UInt32, _ slot: Int) {
         var left = opened
         while left != 0 {
@@ -106,14 +104,14 @@ struct ChunkTable: Sendable {
             guard let oldest = openPages.add(OpenPage(slot: UInt32(slot), page: page)) else {
                 continue
             }
-            // With its group it was packed already.
+            // The page was already packed with its group.
             guard slots.isOpen(Int(oldest.slot)) else { continue }
             _ = slots.change(Int(oldest.slot)) { $0.pack(Int(oldest.page)) }
         }
     }
 }
 
-/// So many things: the next one takes the place of the oldest.
+/// A ring buffer in which a new element evicts the oldest one.
 private struct Ring<Element: Sendable>: Sendable {
     private var elements: [Element] = []
     private var oldest = 0
@@ -121,7 +119,7 @@ private struct Ring<Element: Sendable>: Sendable {
 
     init(_ bound: Int) { self.bound = bound }
 
-    /// Adds one; what had its place.
+    /// Returns the evicted element, if any.
     mutating func add(_ element: Element) -> Element? {
         if elements.count < bound {
             elements.append(element)

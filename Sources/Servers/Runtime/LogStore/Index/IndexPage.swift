@@ -1,13 +1,13 @@
-// The extents of up to 32 blocks of a chunk: as they are while the chunk changes, or packed. A
-// disk has hundreds of millions of them, and most say what was to be expected after the one before:
-// such a one takes 2 to 4 bytes instead of 40 (decision 0021; FORMATS.md, *index page*).
+// The extents of up to 32 blocks of a chunk, either open for changes or packed. A disk has hundreds
+// of millions of extents, and most are predictable from their predecessor. Such an extent packs
+// into 2 to 4 bytes instead of 40 (decision 0021; FORMATS.md, *index page*).
 //
-//   open -> packed  when many others were changed since
-//   packed -> open  to be changed
+//   open -> packed  after many other pages were opened
+//   packed -> open  before a change
 //
 // Invariants:
-//  1. Entries are ascending by block, then number; all are of the page's blocks.
-//  2. A packed page can be unpacked: it was packed here, or checked when it was read.
+//  1. Entries are sorted by block, then by number. All belong to the page's blocks.
+//  2. A packed page can be unpacked, because it was packed here or validated when it was read.
 
 import Base
 
@@ -16,9 +16,9 @@ enum IndexPage: Sendable {
     case open([ExtentEntry])
     case packed(PackedPage)
 
-    /// Blocks of one.
+    /// The number of blocks in a page.
     static let blocks = 32
-    /// None of a chunk is higher.
+    /// The highest page number of a chunk.
     static let last = Limits.blocksPerChunk / blocks - 1
     static let empty = IndexPage.open([])
 
@@ -60,7 +60,7 @@ enum IndexPage: Sendable {
         }
     }
 
-    /// Bytes of memory, about: an array's own, and what the allocator adds.
+    /// The approximate bytes of memory, including the overhead of the array and the allocator.
     var memory: Int {
         let own = MemoryLayout<IndexPage>.size
         switch self {
@@ -71,7 +71,7 @@ enum IndexPage: Sendable {
         }
     }
 
-    /// Packed, unless it is empty or too large.
+    /// The packed form, unless the page is empty or too large.
     func packed() -> IndexPage {
         guard case .open(let entries) = self, !entries.isEmpty,
             entries.count <= PackedPage.entries
@@ -81,30 +81,30 @@ enum IndexPage: Sendable {
 }
 
 extension [ExtentEntry] {
-    /// Where the entries of one block are, or would be.
+    /// The indexes of a block's entries, or an empty range at their insertion point.
     func range(of block: Int) -> Range<Int> {
         let first = sortedIndex(notBelow: { Int($0.block) < block })
         return first..<sortedIndex(notBelow: { Int($0.block) <= block })
     }
 }
 
-/// Entries of one page, each coded by what differs from what the one before lets expect.
+/// The entries of one page, each delta-encoded against its predecessor.
 struct PackedPage: Sendable {
-    /// At most so many.
+    /// The most entries in a packed page.
     static let entries = 1_024
-    /// More bytes than any has.
+    /// An upper bound of the encoded size.
     static let bound = 64 << 10
 
-    /// The page, whether it has blocks of several extents, and the segments; then the entries.
+    /// The encoded `Head`, followed by the entries.
     let bytes: [UInt8]
 
-    /// The number of the page, and what is known of it without a look at the entries.
+    /// The page number, and a summary that lets a scan skip the entries.
     struct Head {
         private static let hasPiles: UInt8 = 0x80
         var page: Int
         /// Whether a block has several extents.
         var hasPiles: Bool
-        /// Where its records are, and maybe not all between.
+        /// A range that includes the segments of all entries.
         var segments: ClosedRange<UInt32>
 
         func encode(into writer: inout ByteWriter) {
@@ -144,11 +144,11 @@ struct PackedPage: Sendable {
             entry.pack(after: previous, into: &writer)
             previous = entry
         }
-        // No more memory than it needs.
+        // The copy drops the writer's spare capacity.
         bytes = writer.withBytes { Array($0) }
     }
 
-    /// Takes one from a checkpoint, and adds its entries to none; throws unless they are in order.
+    /// Validates a page from a checkpoint, and decodes it into `entries`, which must be empty.
     init(_ bytes: ArraySlice<UInt8>, entries: inout [ExtentEntry]) throws(DecodeError) {
         self.bytes = Array(bytes)
         entries.reserveCapacity(IndexPage.blocks)
@@ -163,7 +163,7 @@ struct PackedPage: Sendable {
             }
             entries.append(previous)
         }
-        // What is told of all of them must be so.
+        // The head must match the entries.
         guard !entries.isEmpty, case let real = Head(entries[...]), real.hasPiles == head.hasPiles,
             real.segments == head.segments
         else { throw .invalid(field: "index page", value: UInt64(head.page)) }
@@ -171,7 +171,7 @@ struct PackedPage: Sendable {
 
     var head: Head { read { (reader) throws(DecodeError) in try Head(from: &reader) } }
 
-    /// Calls `body` with each entry, ascending, until it says false.
+    /// Calls `body` with each entry in ascending order, until it returns false.
     func visit(_ body: (ExtentEntry) -> Bool) {
         read { (reader) throws(DecodeError) in
             var previous = ExtentEntry.before(page: try Head(from: &reader).page)
@@ -192,25 +192,25 @@ struct PackedPage: Sendable {
     }
 }
 
-/// How an entry differs from what the one before it lets expect: a byte, and what follows it.
+/// The first byte of a packed entry. Each flag marks a field that is omitted.
 private struct EntryFlags: OptionSet {
     let rawValue: UInt8
-    /// It is of the next block.
+    /// The block is the predecessor's plus one.
     static let nextBlock = EntryFlags(rawValue: 1)
-    /// Its number is the next.
+    /// The record number is the predecessor's plus one.
     static let nextNumber = EntryFlags(rawValue: 2)
     static let sameEpoch = EntryFlags(rawValue: 4)
     static let sameSegment = EntryFlags(rawValue: 8)
     static let sameHeader = EntryFlags(rawValue: 16)
-    /// All of the block is its content, and visible.
+    /// The extent covers the whole block, and is not truncated.
     static let whole = EntryFlags(rawValue: 32)
-    /// As many bytes are stored as it has content.
+    /// The stored length equals the content length.
     static let raw = EntryFlags(rawValue: 64)
     static let all: UInt8 = 127
 }
 
 extension ExtentEntry {
-    /// What stands before the first entry of a page.
+    /// The implicit predecessor of a page's first entry.
     static func before(page: Int) -> ExtentEntry {
         var entry = ExtentEntry()
         entry.block = UInt16(page * IndexPage.blocks) &- 1
@@ -221,7 +221,7 @@ extension ExtentEntry {
         (block, number) < (other.block, other.number)
     }
 
-    /// Throws for one that no record has.
+    /// Throws if no valid record can produce this entry.
     private func check() throws(DecodeError) {
         guard Int(block) < Limits.blocksPerChunk, Int(start) + Int(last) < Limits.block,
             visible >= 1, visible <= UInt32(last) + 1, segment < 1 << 24,
@@ -232,7 +232,7 @@ extension ExtentEntry {
     /// Offsets are coded in units of 64 bytes, the alignment of records.
     private static var unit: UInt64 { 64 }
 
-    /// Where the next record begins, if nothing lies between; in units.
+    /// The offset of a directly following record, in units.
     private var end: UInt64 { (UInt64(offset) + UInt64(place.length) + Self.unit - 1) / Self.unit }
 
     private var isWhole: Bool { start == 0 && visible == UInt32(Limits.block) }
@@ -305,7 +305,7 @@ extension ExtentEntry {
         try check()
     }
 
-    /// Reads one that must be of this page, and, unless it is the first, come after the one before.
+    /// Decodes an entry that must belong to `page` and, unless it is the first, follow `previous`.
     init(
         checkedAfter previous: ExtentEntry, isFirst: Bool, page: Int,
         from reader: inout ByteReader
@@ -318,7 +318,7 @@ extension ExtentEntry {
 }
 
 extension ByteWriter {
-    /// Writes how one number differs from another: little takes few bytes, up or down.
+    /// Writes the difference of two numbers as a zigzag varint.
     mutating func writeDifference(from before: UInt64, to value: UInt64) {
         let difference = Int64(bitPattern: value &- before)
         writeVarint(UInt64(bitPattern: difference << 1 ^ difference >> 63))

@@ -1,15 +1,15 @@
-// What the index has of a record, by its number: for who loads the records of a set one by one,
-// as a learner's primary does (C9). The index is by chunk; this is made of it when it is wanted.
+// Maps the record numbers of a set to entries of the index, which is keyed by chunk. It is built on
+// demand for callers that load records one by one, such as the primary of a learner (C9).
 //
 // Invariants:
-//  1. It names where to look, and the index is asked whether it is still there: what a record is
-//     about never changes. What is emptied, or comes late, ends it.
-//  2. A record of which nothing is left has no more effect on a copy; but whose request it was is
-//     told as long as that is remembered (C15, C16).
+//  1. A result is a hint that the caller verifies against the index. The chunk and block of a
+//     record never change. A finder is discarded when its set is emptied or a missing record
+//     arrives.
+//  2. A fully superseded record has no effect on a replica. Its session and sequence are still
+//     returned as long as the ledger remembers them (C15, C16).
 
 package import Base
 
-/// See the head of this file.
 struct RecordFinder: Sendable {
     enum Trace: Hashable, Sendable {
         case extent(ChunkID, block: UInt16)
@@ -21,7 +21,7 @@ struct RecordFinder: Sendable {
         var trace: Trace
     }
     let set: SetID
-    /// It has all up to this record.
+    /// The finder covers the records up to this one.
     let through: RecordNumber
     /// Ascending by number.
     private var entries: [Entry] = []
@@ -56,10 +56,10 @@ struct RecordFinder: Sendable {
 }
 
 extension DiskStore {
-    /// Sets that have one.
+    /// The most sets that have a finder at one time.
     private static var finders: Int { 8 }
 
-    /// What there was of a committed record when it was last looked.
+    /// The traces of a committed record at the time when the set's finder was built.
     private mutating func traces(
         _ number: RecordNumber, _ ledger: SetLedger
     ) -> [RecordFinder.Trace] {
@@ -83,8 +83,8 @@ extension DiskStore {
         return nil
     }
 
-    /// What is to be told of a committed record whose bytes are gone: the trim or the drop that it
-    /// was, and whose request; nil if nothing is left of it.
+    /// Rebuilds a committed record whose bytes were reclaimed: its trim or drop, and its session
+    /// and sequence. Returns nil if none of these is known.
     mutating func remnant(_ number: RecordNumber, _ set: SetID) -> Record? {
         guard let ledger = ledger(set), number <= ledger.committed, !isDamaged(number, ledger)
         else { return nil }
@@ -92,8 +92,7 @@ extension DiskStore {
         return record.body == .nothing && record.session == .none ? nil : record
     }
 
-    /// Whether something of a record that still counts is damaged: what later records replaced does
-    /// not.
+    /// Whether a record is damaged and still needed. Damage to a superseded record does not count.
     package mutating func isDamaged(_ set: SetID, _ number: RecordNumber) -> Bool {
         ledger(set).map { isDamaged(number, $0) } ?? true
     }
@@ -103,9 +102,9 @@ extension DiskStore {
             || findExtent(number, ledger.set) != nil
     }
 
-    /// What is to take the place of a damaged record whose bytes no copy has (decision 0020): its
-    /// range of its block as lost, where that is known and nothing replaced it, or nothing; and
-    /// whose request it was.
+    /// The substitute for a damaged record that no replica has (decision 0020). It marks the
+    /// record's range as lost, if the range is known and not superseded. It keeps the session and
+    /// sequence.
     package mutating func lostRecord(_ number: RecordNumber, _ set: SetID) -> Record? {
         guard let ledger = ledger(set) else { return nil }
         if var record = ledger.prepared(number)?.record {
@@ -129,8 +128,8 @@ extension DiskStore {
         return record
     }
 
-    /// All that is known of a record without its bytes: the trim or the drop that it was, or
-    /// nothing, and whose request.
+    /// Rebuilds a record without its payload: its trim or drop, if any, and its session and
+    /// sequence.
     private mutating func rest(of number: RecordNumber, _ ledger: SetLedger) -> Record {
         let set = ledger.set
         var record = Record(

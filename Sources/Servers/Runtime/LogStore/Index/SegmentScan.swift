@@ -1,20 +1,19 @@
-// What the index needs in some segments, for the scrub and the cleaner. An index has millions of
-// extents: a turn looks at some of them.
+// Collects the live records of some segments for the scrub and the cleaner. The index has millions
+// of extents, so each turn scans only a part of it.
 //
-// Invariant: everything that was needed in the segments at the start, and is needed at the end, is
-// found, wherever in the index it was meanwhile. No new record goes into segments but the open one.
+// Invariant: the scan finds every record that is live in these segments at both its start and its
+// end, even if the record moves within the index. Only the open segment receives new records.
 
 import Base
 
-/// See the head of this file.
 struct SegmentScan: Sendable {
-    /// Chunks and extents that one turn looks at.
+    /// The most chunks and extents that one turn visits.
     fileprivate static let step = 1 << 14
-    /// At the end: what was found in each segment, by offset.
+    /// The records of each segment. They are sorted by offset when the scan ends.
     fileprivate(set) var found: [[ScrubItem]]
-    /// The segments, ascending by number, with their places in `found`.
+    /// The segments, ascending by number, with their indexes in `found`.
     private let targets: [(segment: UInt32, place: Int)]
-    /// The slot that is looked at next.
+    /// The next slot to visit.
     fileprivate var slot = 0
 
     fileprivate init(_ segments: [UInt32]) {
@@ -24,7 +23,7 @@ struct SegmentScan: Sendable {
 
     fileprivate func place(_ segment: UInt32) -> Int? { place(within: segment...segment) }
 
-    /// Whether one of the segments is among these.
+    /// Whether this range includes one of the scanned segments.
     fileprivate func mayHave(_ segments: ClosedRange<UInt32>) -> Bool {
         place(within: segments) != nil
     }
@@ -38,7 +37,7 @@ struct SegmentScan: Sendable {
     fileprivate mutating func end() {
         for place in found.indices {
             found[place].sort { $0.item.place.offset < $1.item.place.offset }
-            // A record that was committed on the way was seen twice.
+            // A record that was committed during the scan was found twice.
             var last: UInt32?
             found[place].removeAll { item in
                 defer { last = item.item.place.offset }
@@ -49,7 +48,7 @@ struct SegmentScan: Sendable {
 }
 
 extension DiskStore {
-    /// Begins with what is prepared.
+    /// Starts a scan by collecting the prepared records.
     func scan(_ segments: [UInt32]) -> SegmentScan {
         var scan = SegmentScan(segments)
         for ledger in ledgers {
@@ -70,13 +69,13 @@ extension DiskStore {
         return scan
     }
 
-    /// Looks at some more of the index; true at its end.
+    /// Scans the next part of the index. Returns true when the scan is complete.
     func advance(_ scan: inout SegmentScan) -> Bool {
         var (left, slot) = (SegmentScan.step, scan.slot)
         func isWanted(_ segments: ClosedRange<UInt32>) -> Bool { scan.mayHave(segments) }
         let isDone = chunks.slots.visit(from: &slot, &left, where: isWanted) { chunk, left in
             left -= chunk.pageCount
-            // Not `scan.mayHave` itself: what holds the scan has what was found copied.
+            // Passing `scan.mayHave` would capture the scan, and an append would then copy `found`.
             chunk.visit(where: isWanted) { entry in
                 left -= 1
                 guard let place = scan.place(entry.segment) else { return }

@@ -1,19 +1,19 @@
-// What the log of a disk asks of the disk, and what it hears back: the whole door between the
-// pure store and the machine. DiskIO.PosixDisk and the simulator's disk are the two who answer.
+// The interface between the log, which does no I/O itself, and its disk. DiskIO.PosixDisk and the
+// simulator's disk implement it.
 //
-// Contract of whoever carries the effects out:
+// An implementation must guarantee:
 //  1. Operations that change one file take effect in the order in which they were issued.
 //  2. `write(durable: true)` is done when it, and every earlier write to that file, would survive
 //     the loss of power. A write that is not durable may be lost, or survive in parts, until then.
 //  3. `create` and `remove` are durable when done (the directory is synced).
-//  4. Reads may run beside anything; a read sees every write that was done before it was issued.
-//  5. After a failed write, sync or create, no further change is carried out (S4). Want of space is
-//     another thing: a create that finds none leaves no file, a write or sync leaves undefined
-//     what it was to make durable and nothing else, and all goes on (C20).
+//  4. Reads may run concurrently with anything. A read sees every write that completed before it.
+//  5. After a failed write, sync or create, no further change is performed (S4). ENOSPC is an
+//     exception (C20). A create then leaves no file. A write or sync leaves only the data that it
+//     was to make durable undefined. Later operations proceed.
 
 package import Base
 
-/// A file that is there at the start.
+/// A file that exists at startup.
 package struct DiskFileSize: Hashable, Sendable {
     package var file: DiskFile
     /// The size of a segment on a disk that has too many to examine each.
@@ -26,13 +26,13 @@ package struct DiskFileSize: Hashable, Sendable {
     }
 }
 
-/// What is on a disk when its process starts.
+/// The files and limits of a disk at startup.
 package struct DiskInventory: Hashable, Sendable {
     /// In ascending order of the file.
     package var files: [DiskFileSize]
-    /// Bytes that Martlet may use on it, with what it uses already.
+    /// The bytes that Martlet may use on the disk, including those in use.
     package var capacity: UInt64
-    /// What they might be if others left more space.
+    /// The upper bound of `capacity` if others free space on the file system.
     package var limit: UInt64
     package var kind: Medium
     /// Bytes of memory that the process may use; 0 if unknown.
@@ -40,7 +40,7 @@ package struct DiskInventory: Hashable, Sendable {
     /// Nothing may be written, created, synced or removed (C31).
     package var isReadOnly: Bool
 
-    /// All fields at once; without a limit, the capacity is it.
+    /// `limit` defaults to the capacity.
     package init(
         files: [DiskFileSize], capacity: UInt64, limit: UInt64? = nil,
         kind: Medium = .ssd, hostMemory: UInt64 = 0, isReadOnly: Bool = false
@@ -64,11 +64,11 @@ package enum DiskFailure: Error, Hashable, Sendable {
 package enum DiskResult: Hashable, Sendable {
     /// A create, write, sync or remove is done.
     case done
-    /// What a read found.
+    /// The result of a read.
     case bytes(ArraySlice<UInt8>)
     case failed(DiskFailure)
 
-    /// What a read found; empty if it failed.
+    /// The result of a read; empty if the read failed.
     var content: ArraySlice<UInt8> {
         if case .bytes(let bytes) = self { bytes } else { [] }
     }

@@ -1,7 +1,7 @@
-// The bytes of a log: segment header, group header, record (FORMATS.md).
+// The on-disk format of a log: segment header, group header and record (FORMATS.md).
 // Invariants:
-//  1. Every header carries cell, disk, segment generation, offset and number inside its CRC: an
-//     old record in a recycled segment, or one in a wrong place, is no record (S5).
+//  1. The CRC of every header covers cell, disk, segment generation, offset and number. A stale
+//     record in a recycled segment, or a misplaced record, is therefore invalid (S5).
 //  2. A group header is a record of kind 255: its number is that of the group's first record,
 //     its payload the copies of the previous group's record headers.
 
@@ -9,7 +9,7 @@ import Base
 
 /// What all headers of one segment have in common.
 struct SegmentIdentity: Hashable, Sendable {
-    /// Both halves of the cell's name, folded.
+    /// The XOR of the two halves of the cell ID.
     var cell: UInt64
     var disk: DiskID
     var generation: UInt64
@@ -63,7 +63,7 @@ struct RecordFrame: Hashable, Sendable {
         writer.append(header)
     }
 
-    /// Reads the fixed part, not its checksum; nil if it is no record of this version.
+    /// Decodes the fixed header without verifying its checksum; nil unless it has this version.
     init?(decoding fixed: ArraySlice<UInt8>) {
         guard fixed.count >= Self.size else { return nil }
         var reader = ByteReader(fixed)
@@ -110,8 +110,8 @@ struct RecordFrame: Hashable, Sendable {
             && (kind != .group || Int(offset) % Limits.groupAlignment == 0)
     }
 
-    /// Whether the stored header checksum fits; `bytes` starts at the fixed header and holds at
-    /// least the body header too.
+    /// Whether the header checksum is right. `bytes` must start at the fixed header and include the
+    /// body header.
     func isIntact(_ bytes: ArraySlice<UInt8>) -> Bool {
         let end = Self.size + Int(headerLength)
         guard bytes.count >= end else { return false }
@@ -128,7 +128,7 @@ struct RecordFrame: Hashable, Sendable {
 extension Limits {
     /// Numbers of records are below this, so that arithmetic on decoded ones never overflows.
     static let logNumbers: UInt64 = 1 << 62
-    /// The most that goes before a record so that its payload starts at a sector.
+    /// The most padding before a record that aligns its payload to a sector.
     static let sectorGap = sector - recordAlignment
 }
 
@@ -137,11 +137,11 @@ func align(_ value: Int, _ alignment: Int) -> Int {
     (value + alignment - 1) & -alignment
 }
 
-/// Where a segment is in the chain of segments; in its header and again in each of its groups.
+/// A segment's link to its predecessor. The segment header and every group header contain it.
 struct SegmentLink: Hashable, Sendable {
-    /// The number of its first record.
+    /// The number of the segment's first record.
     var first: LogNumber
-    /// Where the segment before it ends; what lies beyond was cut.
+    /// The end of the previous segment. Any bytes beyond it are not part of the log.
     var previous: LogPosition
 
     func encode(into writer: inout ByteWriter) {
@@ -167,11 +167,11 @@ struct SegmentLink: Hashable, Sendable {
 struct GroupHeader: Hashable, Sendable {
     /// Bytes of the group: a multiple of 4 KiB.
     var length: UInt32
-    /// Records in it; none in a mark.
+    /// The number of records; 0 in a mark.
     var count: UInt32
     /// Every record up to this one was durable when the group was written.
     var syncedThrough: LogNumber
-    /// Record headers in the payload.
+    /// The number of record headers in the payload.
     var copies: UInt32
     var link: SegmentLink
 
@@ -237,7 +237,7 @@ struct SegmentHeader: Hashable, Sendable {
         return writer.bytes
     }
 
-    /// Errors: checksum for a page that is no segment header, version for another release's.
+    /// Throws `checksum` if the page is not a segment header, and `version` for another release's.
     init(decoding page: ArraySlice<UInt8>) throws(DecodeError) {
         var reader = try openHeader(
             page, "segment header", size: Self.pageSize, magic: Self.magic, version: Self.version)

@@ -1,11 +1,11 @@
-// Reading a segment back: finding records in its bytes, and telling rot from a torn tail.
+// Finds the records of a segment at startup, and distinguishes corruption (rot) from a torn tail.
 //
-// Verdict (FORMATS.md): `synced` is the highest number that any valid header promises to have
-// been durable. A missing or bad record at or below it is rot: reported, never shortened away.
-// The first one above it is where the log was torn: it and all after it never happened.
+// `synced` is the highest number that any valid header declares durable (FORMATS.md). A missing or
+// bad record at or below it is corrupt. It is reported, and never truncated. The first such record
+// above `synced` begins the torn tail, which is discarded.
 // Invariants:
 //  1. Records come out in the order of their numbers, each at most once.
-//  2. A record above a gap is held back until the gap is known to be rot.
+//  2. A record after a gap is held back until the gap is known to be corruption.
 
 import Base
 
@@ -22,7 +22,7 @@ struct SegmentScanner {
     let identity: SegmentIdentity
     let segmentSize: Int
     let copiesPayloads: Bool
-    /// The end of the last valid thing, rounded up to the next group's start.
+    /// The end of the last valid record or group header, rounded up to the group alignment.
     private(set) var end: Int
     private var buffer: [UInt8] = []
     /// Offset in the segment of the first byte in the buffer.
@@ -42,7 +42,7 @@ struct SegmentScanner {
         end = offset
     }
 
-    /// Takes the next bytes of the segment; missing ones must be given as zeros.
+    /// Adds the next bytes of the segment. The caller must pass zeros for unreadable bytes.
     mutating func feed(_ bytes: [UInt8]) {
         if position >= base + buffer.count {
             base += buffer.count
@@ -54,7 +54,7 @@ struct SegmentScanner {
         }
     }
 
-    /// The next find, or nil when more bytes are needed (or the segment ends).
+    /// The next record or group header; nil if more bytes are needed or the segment has ended.
     mutating func next() -> Found? {
         while skipToMagic() {
             let start = position - base
@@ -115,8 +115,8 @@ struct SegmentScanner {
         while let frame = RecordFrame(decoding: rest), frame.isIntact(rest) {
             let end = rest.startIndex + RecordFrame.size + Int(frame.headerLength)
             let header = rest[(rest.startIndex + RecordFrame.size)..<end]
-            // Copies may be of the last group of the segment before; its file is not known here,
-            // so the place of such a record is left to `Sequencer`.
+            // A copy may belong to the previous segment, whose file is unknown here. `Sequencer`
+            // fills in that segment.
             var record = LogRecord(frame, segment: segment, header: Array(header))
             if frame.identity.generation != identity.generation { record.place.segment = .max }
             copies.append(record)
@@ -139,29 +139,28 @@ extension LogRecord {
     }
 }
 
-/// Puts the finds in order and passes the verdict on what is missing.
+/// Orders the scanned records, and classifies each gap as corruption or as a torn tail.
 struct Sequencer {
-    /// What the replay tells, in order.
     enum Verdict {
         case good(LogRecord)
         case rot(LogDamage)
     }
 
-    /// The next number that is to come.
+    /// The next record number to emit.
     private(set) var expected: LogNumber
-    /// All up to this one were durable once.
+    /// All records up to this one are known to have been durable.
     private(set) var synced: LogNumber
-    /// The highest number that any header tells of, valid or not.
+    /// The highest number that any header mentions, even if that record is not intact.
     private(set) var highest: LogNumber
-    /// What came out and was not taken yet.
+    /// The results that the caller has not taken yet.
     var verdicts: [Verdict] = []
     private var held: [(record: LogRecord, isIntact: Bool)] = []
     private var copies: [LogRecord] = []
-    /// Numbers above it were cut off the segment that is being read.
+    /// The last number of the current segment, if known. Higher numbers were truncated.
     private var limit: LogNumber?
     /// The file of the segment that is being read.
     private var segment: UInt32 = .max
-    /// The segment that was begun, of which nothing was found yet.
+    /// The segment passed to `begin`, until its first record or group header is found.
     private var next: (segment: UInt32, link: SegmentLink?, limit: LogNumber?)?
 
     /// Expects the record after `number`, which was durable.
@@ -171,18 +170,17 @@ struct Sequencer {
         highest = number
     }
 
-    /// Whether something above all that is good was begun and is not whole.
+    /// Whether an incomplete write follows the last good record.
     var isTorn: Bool { !held.isEmpty || highest >= expected }
 
-    /// Goes on with another segment. `limit`: its last number, if a later segment names it.
+    /// Continues with another segment. `limit` is its last number, if a later segment names it.
     mutating func begin(segment: UInt32, link: SegmentLink?, limit: LogNumber?) {
         enter()
         next = (segment, link, limit)
     }
 
-    /// A group header was found.
     mutating func group(_ first: LogNumber, _ header: GroupHeader, copies: [LogRecord]) {
-        // The copies of a segment's first group are of the last group of the segment before.
+        // The copies in a segment's first group describe the previous segment's last group.
         if next != nil { self.copies = copies }
         enter()
         if let limit, first > limit { return }
@@ -195,7 +193,6 @@ struct Sequencer {
         settle()
     }
 
-    /// A record was found.
     mutating func record(_ record: LogRecord, isIntact: Bool) {
         enter()
         let number = record.number
@@ -210,19 +207,19 @@ struct Sequencer {
         }
     }
 
-    /// The log ends here: what can be decided is.
+    /// Classifies the remaining gaps at the end of the log.
     mutating func finish() {
         enter()
         finishSegment()
     }
 
-    /// Leaves the last segment for the one that was begun.
+    /// Finishes the current segment, and switches to the one passed to `begin`.
     private mutating func enter() {
         guard let (segment, link, limit) = next else { return }
         next = nil
         finishSegment()
         if let link {
-            // Numbers that neither segment has were in one that is lost.
+            // Numbers that neither segment has belong to a lost segment.
             synced = max(synced, link.previous.number)
             settle()
             held.removeAll()
@@ -235,7 +232,7 @@ struct Sequencer {
         if let limit { synced = max(synced, limit) }
     }
 
-    /// What is at or below the mark and was not found is rot.
+    /// Reports the missing records at or below `synced` as corrupt.
     private mutating func finishSegment() {
         settle()
         if held.isEmpty, expected <= synced { lose(through: synced) }
@@ -264,7 +261,7 @@ struct Sequencer {
         held.removeFirst(taken)
     }
 
-    /// The expected records up to `last` are rotten.
+    /// Reports the records from `expected` to `last` as corrupt.
     private mutating func lose(through last: LogNumber) {
         let known = copies.filter { (expected...last).contains($0.number) }.map { copy in
             var record = copy

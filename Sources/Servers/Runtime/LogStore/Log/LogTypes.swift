@@ -1,46 +1,43 @@
-// What users of the log of a disk give it and hear from it.
+// The configuration, records and outputs of `SegmentLog`.
 
 package import Base
 
-/// What a record of a log is: 1 to 254, chosen by the user of the log.
+/// The type of a log record. The log's user chooses values from 1 to 254.
 package struct LogRecordKind: Identifier {
     package let rawValue: UInt8
     package init(rawValue: UInt8) { self.rawValue = rawValue }
-    /// The header of a group; the log's own.
+    /// Reserved for group headers.
     static let group = LogRecordKind(rawValue: 255)
 }
 
-/// Whose disk it is. The raw coding is a byte for the case and 64 bits for the name.
+/// The owner of a disk. It is encoded as one byte for the case and 64 bits for the ID.
 package enum DiskOwner: Hashable, Sendable {
     case master(MasterID)
     case server(ServerID)
 }
 
-/// What a log is told before it starts.
 package struct LogConfiguration: Hashable, Sendable {
-    /// The cell it must belong to.
+    /// The cell to which the disk must belong.
     package var cell: CellID
-    /// Whose it must be.
+    /// The expected owner of the disk.
     package var owner: DiskOwner
-    /// The name it gets if it is new; an older disk has its name in its superblock (S8).
+    /// The ID for a new disk. An existing disk keeps the ID in its superblock (S8).
     package var disk: DiskID
-    /// Bytes of a segment if the disk is new, a multiple of 4 KiB, 32 KiB to 2 GiB; nil: as fits
-    /// the disk. An older disk goes on with the size in its superblock.
+    /// The segment size for a new disk: a multiple of 4 KiB from 32 KiB to 2 GiB. nil derives it
+    /// from the capacity. An existing disk keeps the size in its superblock.
     package var segmentSize: Int?
-    /// Bytes of records in one group, at most; one record may always be longer.
+    /// The most bytes of records in one group. A single record may exceed it.
     package var groupBytes: Int
     /// After `.identified` the log waits for `replay(from:)` instead of replaying everything.
     package var hasCheckpoints: Bool
-    /// Whether `.replayed` records carry their payload (a copy); its checksum is tested anyway.
+    /// Whether `.replayed` records carry a copy of their payload.
     package var replaysPayloads: Bool
 
-    /// A footer tells a start the headers of a segment; it has no use for one that wants payloads.
+    /// A footer has only record headers, so it cannot speed up a replay that needs payloads.
     var hasFooters: Bool { hasCheckpoints && !replaysPayloads }
-    /// A full log waits until its user's checkpoints, or others, give space back; one whose user
-    /// has none stops.
+    /// With checkpoints, a full log waits until space is freed. Without them, it fails.
     var waitsForRoom: Bool { hasCheckpoints }
 
-    /// Sizes are those of production unless given.
     package init(
         cell: CellID, owner: DiskOwner, disk: DiskID, segmentSize: Int? = nil,
         groupBytes: Int = Limits.group, hasCheckpoints: Bool = false,
@@ -59,11 +56,11 @@ package struct LogConfiguration: Hashable, Sendable {
         self.replaysPayloads = replaysPayloads
     }
 
-    /// Segments that a disk has room for where no size was given: what must stay free, and may be
-    /// dead, is counted in segments, and is little of so many. Small ones are fewer, as each has to
-    /// be made.
+    /// The fewest segments of this size that a disk must hold to get the size by default. Reserves
+    /// and dead space are counted in segments, so many segments keep their share small. Small
+    /// segments may be fewer, because each file has to be created.
     private static func count(of size: Int) -> UInt64 { size > 16 << 20 ? 1_024 : 256 }
-    /// What a segment has there at least, and in the log of a master, which is short, at most.
+    /// The smallest default segment size, and the largest one for a master, whose log is short.
     private static var leastSegment: Int { 4 << 20 }
     private static var mastersSegment: Int { 64 << 20 }
 
@@ -82,7 +79,7 @@ package struct LogConfiguration: Hashable, Sendable {
 package struct LogPlace: Hashable, Sendable {
     /// The number of the segment's file.
     package var segment: UInt32
-    /// Of the record's fixed header in the segment.
+    /// The offset of the record's fixed header in the segment.
     package var offset: UInt32
     /// Bytes of the body header.
     package var headerLength: UInt32
@@ -106,14 +103,14 @@ package struct LogRecord: Hashable, Sendable {
     package var payload: ArraySlice<UInt8>
 }
 
-/// Records that were durable and are damaged now: rot, never shortened away (C17).
+/// Records that were durable and are now corrupt. They are never truncated (C17).
 package struct LogDamage: Hashable, Sendable {
     /// All numbers that are lost.
     package var numbers: ClosedRange<LogNumber>
-    /// Those of them whose header is known, in ascending order; without payload.
+    /// The lost records whose headers are known, ascending and without payloads.
     package var records: [LogRecord]
 
-    /// Nothing is lost but payloads.
+    /// Whether only payloads are lost.
     package var hasAllHeaders: Bool {
         UInt64(records.count) == numbers.upperBound.rawValue - numbers.lowerBound.rawValue + 1
     }
@@ -128,13 +125,12 @@ package struct LogPosition: Hashable, Sendable {
     /// The last record before it.
     package var number: LogNumber
 
-    /// All fields at once.
     package init(generation: UInt64, offset: UInt32, number: LogNumber) {
         self.generation = generation
         self.offset = offset
         self.number = number
     }
-    /// Before everything.
+    /// The position before the first record.
     package static let start = LogPosition(generation: 0, offset: 0, number: .none)
 }
 
@@ -146,21 +142,20 @@ package struct LogSegment: Hashable, Sendable {
     package var generation: UInt64
 }
 
-/// From where a log replays, by word of a checkpoint.
+/// The starting point of a replay, as a checkpoint records it.
 package struct LogStart: Hashable, Sendable {
     /// Replay begins with the record after it.
     package var position: LogPosition
     /// Earlier segments that are still needed, ascending by generation; others may be recycled.
     package var segments: [LogSegment]
 
-    /// Both fields at once.
     package init(position: LogPosition, segments: [LogSegment]) {
         self.position = position
         self.segments = segments
     }
 }
 
-/// Why a log refuses to start, or stopped for ever (S4).
+/// Why a log refuses to start, or has stopped permanently (S4).
 package enum LogFailure: Error, Hashable, Sendable {
     /// Written by another release: the format and the version found.
     case version(StaticName, found: UInt64)
@@ -172,7 +167,7 @@ package enum LogFailure: Error, Hashable, Sendable {
     case superblockLost
     /// The disk failed to change a file (S4).
     case disk(DiskFile, DiskFailure)
-    /// Every segment is in use and no more may be made.
+    /// Every segment is in use, and the capacity allows no more.
     case full
     /// A new disk with fewer bytes than it needs for its segments.
     case tooSmall(capacity: UInt64, least: UInt64)
@@ -200,23 +195,23 @@ extension LogFailure: CustomStringConvertible {
     }
 }
 
-/// What a log tells its user. Effects are carried out in the order in which they come.
+/// The outputs of a log. The caller must perform the disk effects in order.
 package enum LogOutput: Hashable, Sendable {
     case disk(DiskEffect)
     /// The superblock with the new incarnation is durable (C10).
     case identified(Superblock)
-    /// During the start: a record of the log, in the order in which they were appended.
+    /// A record found at startup. Records are replayed in the order of their appends.
     case replayed(LogRecord)
-    /// During the start, in the same order: these records are lost here.
+    /// Records found to be lost at startup, in sequence with `replayed`.
     case damaged(LogDamage)
     /// The log was replayed; from now on `append` is allowed.
     case ready
-    /// Where the records are that the next `.durable` tells of, from the lowest number on.
+    /// The positions of the records that the next `.durable` covers, starting with `first`.
     case placed([LogPlace], first: LogNumber)
     /// Every record up to this one survives the loss of power (S2).
     case durable(through: LogNumber)
     /// The superblock update of `rename` (M18) or `confirm` is durable.
     case superblockWritten
-    /// Nothing will be written any more.
+    /// The log has stopped permanently.
     case failed(LogFailure)
 }

@@ -1,13 +1,13 @@
-// The footer of a closed segment: copies of the headers of all its records, right behind its last
-// group. A start reads it instead of the segment; whatever is wrong with it, it scans instead.
-// Payloads are then checked when they are read (S5).
+// The footer of a closed segment follows its last group, and has copies of all record headers.
+// Recovery reads the footer instead of the segment, and scans the segment if the footer is invalid.
+// Payloads that recovery skips are verified when they are read (S5).
 
 import Base
 
 /// The header of a footer: 64 bytes, followed by the record headers.
 struct FooterHeader: Hashable, Sendable {
     var identity: SegmentIdentity
-    /// Where it is in the segment.
+    /// The footer's offset in the segment.
     var offset: UInt32
     /// Bytes of the record headers.
     var length: UInt32
@@ -19,7 +19,7 @@ struct FooterHeader: Hashable, Sendable {
     static let magic: UInt32 = 0x4653_4C4D  // MLSF
     static let version: UInt16 = 1
     static let size = 64
-    /// Bytes of record headers: those of a segment that is full of blocks of 4 KiB. A segment with
+    /// The most bytes of record headers, enough for a segment full of 4 KiB writes. A segment with
     /// more gets no footer.
     static let bound = 16 << 20
 
@@ -69,7 +69,7 @@ struct FooterBuilder: Hashable, Sendable {
     private(set) var headers: [UInt8] = []
     private(set) var count: UInt32 = 0
 
-    /// Bytes of the footer with so many more bytes of headers; 0 if that would be too many.
+    /// The footer's size with `more` additional bytes of headers; 0 if it would exceed the bound.
     func length(with more: Int) -> Int {
         headers.count + more > FooterHeader.bound
             ? 0 : align(FooterHeader.size + headers.count + more, Limits.groupAlignment)
@@ -81,7 +81,7 @@ struct FooterBuilder: Hashable, Sendable {
 }
 
 extension SegmentLog {
-    /// Writes the footer of the open segment, which is full; a lost one costs only time.
+    /// Writes the footer of the full open segment. A lost footer only slows the next startup.
     mutating func closeSegment() -> [LogOutput] {
         guard let open, !open.isFresh, let footer, footer.length(with: 0) > 0,
             open.offset + footer.length(with: 0) <= superblock?.segmentSize ?? 0
@@ -101,8 +101,8 @@ extension SegmentLog {
         ]
     }
 
-    /// Takes the next bytes of a footer. Goes on with the next segment once it is whole, or scans
-    /// this one if it is no good.
+    /// Handles the next bytes of a footer. A complete footer advances the replay to the next
+    /// segment. An invalid one starts a scan of this segment.
     mutating func footerRead(_ bytes: [UInt8], now: Instant) -> [LogOutput] {
         let isShort = bytes.isEmpty
         recovery?.footer += bytes
@@ -123,7 +123,7 @@ extension SegmentLog {
         guard read >= length, Checksum(of: headers).value == header.checksum,
             records.count == Int(header.count), last == records.last?.number
         else { return scan(now: now) }
-        // There are a hundred thousand: nothing is kept twice.
+        // A footer can have 100,000 records. A unique reference avoids copies of their arrays.
         self.recovery = nil
         recovery.footer = []
         for record in records { recovery.sequencer.record(record, isIntact: true) }

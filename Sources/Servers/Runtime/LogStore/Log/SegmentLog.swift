@@ -134,7 +134,6 @@ package struct SegmentLog: Sendable {
     var footer: FooterBuilder?
     var recovery: LogRecovery?
 
-    /// A log that was not started.
     package init(_ configuration: LogConfiguration) { self.configuration = configuration }
 
     /// Whether `append` is allowed.
@@ -288,7 +287,7 @@ package struct SegmentLog: Sendable {
             let header = RecordFrame.size + record.header.count
             let next = record.start(after: end) + record.length
             let isFull = next - start > groupBytes || headers + header > groupHeaderBytes
-            // What still fits into the open segment goes there, if anything does.
+            // The group ends early if some of its records still fit the open segment.
             let fits = hasRoom(
                 for: align(next, Limits.groupAlignment), headers: headers + header)
             if count == 0 { rolls = !fits }

@@ -1,7 +1,7 @@
-// Zeros ahead of the log. A durable write into allocated but unwritten space must also write the
-// file's metadata, which takes half as long again. The log therefore writes zeros ahead of its
-// records in the open segment. Groups wait behind them, also those of other logs on the same
-// device, so they are written in small steps:
+// Prewrites zeros ahead of the log. A durable write into allocated but unwritten space must also
+// write the file's metadata, which takes 50% longer. The log therefore zeroes the open segment
+// ahead of its records. These writes delay groups, including those of other logs on the same
+// device, so they are issued in small steps:
 //
 //   the log                                     writes
 //   has been quiet for a while                  a step after each pause, up to `Limits.prewritten`
@@ -9,13 +9,12 @@
 //   writes large groups                         none: they would cost more than they save
 //
 // Invariants:
-//  1. Zeros go behind everything that was issued for the segment, and later groups are issued
-//     after them: the disk keeps that order (DiskEffects, 1), so they never hide a record.
-//  2. At most one such write is under way. Nobody waits for it to be durable: the next group is.
+//  1. Zeros start after all data that was issued for the segment, and later groups are issued after
+//     the zeros. The disk keeps that order (DiskEffects, 1), so zeros never overwrite a record.
+//  2. At most one write of zeros is in flight. It is not synced; the next group makes it durable.
 
 import Base
 
-/// How far the zeros are.
 struct Prewriting: Sendable {
     /// The log is quiet after this time without a group.
     static let quietTime = Interval.milliseconds(100)
@@ -36,7 +35,7 @@ struct Prewriting: Sendable {
 extension SegmentLog {
     private static let zeros = [UInt8](repeating: 0, count: Limits.block)[...]
 
-    /// When zeros may be written: some time if the log is idle and they are not far ahead.
+    /// The time of the next write of zeros; never while the log is busy or has enough zeros.
     var prewriteTime: Instant {
         guard phase == .ready, inFlight == nil, queue.isEmpty, !prewriting.isUnderWay,
             let open, let size = superblock?.segmentSize,
@@ -50,7 +49,6 @@ extension SegmentLog {
         return max(prewriting.next, lastGroup + Prewriting.quietTime)
     }
 
-    /// Writes the next zeros if their time has come.
     mutating func prewriteIfDue(now: Instant) -> [LogOutput] {
         guard now >= prewriteTime, let segment = open, let size = superblock?.segmentSize else {
             return []
@@ -74,7 +72,7 @@ extension SegmentLog {
 
     mutating func prewritten(_ file: UInt32, _ result: DiskResult) -> [LogOutput] {
         prewriting.isUnderWay = false
-        // Without them the next groups find their space, or say that there is none.
+        // The zeros are optional. The next group detects a lack of space itself.
         if case .failed(let why) = result, why != .noSpace {
             return fail(.disk(.segment(file), why))
         }

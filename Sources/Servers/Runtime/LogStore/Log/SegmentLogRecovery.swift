@@ -1,23 +1,20 @@
-// The start of the log: identity, then sync, then read, then replay.
+// The startup of the log: it reads the superblock, then syncs, identifies and replays the segments.
 // Invariants:
-//  1. Every segment is synced before it is read: nothing is believed that a power cut could
-//     still take away.
+//  1. Every segment is synced before it is read, so a power loss cannot undo a replayed record.
 //  2. A segment whose header is lost is searched before it counts as free.
-//  3. Of the segments only those count that the newest one's chain of predecessors names, or that
-//     the checkpoint lists: the rest of a torn roll is recycled.
+//  3. A segment is live only if the checkpoint lists it, or if it is in the newest segment's chain
+//     of predecessors. The remains of a torn switch to a new segment are recycled.
 //  4. The segments before a confirmed checkpoint's position are not visited. Their records were
 //     durable when it was written, and every read verifies the identity of its record (S5). Any
 //     other checkpoint may list a file that has since been reused for the end of the log.
 
 package import Base
 
-/// What a start knows so far.
 struct LogRecovery: Sendable {
-    /// A segment's file as it was found.
     struct Candidate: Hashable, Sendable {
         var file: UInt32
         var generation: UInt64
-        /// Where it is in the chain, unless all headers that say so are lost.
+        /// nil if all headers that contain the link are lost.
         var link: SegmentLink?
     }
     var start: LogStart?
@@ -29,27 +26,27 @@ struct LogRecovery: Sendable {
     /// Files that gave read errors and no header.
     var unreadable: [UInt32] = []
     var hadReadError = false
-    /// To be scanned, ascending by generation.
+    /// The segments to scan, ascending by generation.
     var chain: [Candidate] = []
     var index = 0
     var scanner: SegmentScanner?
     var sequencer: Sequencer
-    /// Next offset to be read, and to be given to the scanner; and where the segment ends.
+    /// The next offset to read, the next offset to feed to the scanner, and the segment's end.
     var readOffset = 0
     var feedOffset = 0
     var scanEnd = 0
-    /// What was read of the segment's footer.
+    /// The bytes of the segment's footer that have been read.
     var footer: [UInt8] = []
     var arrived: [Int: [UInt8]] = [:]
-    /// Reads that failed and are tried again page by page, by number.
+    /// The failed reads that are being retried page by page.
     var salvages: [Int: Salvage] = [:]
     var lastSalvage = 0
 
-    /// See `salvages`; what stays unreadable is left as zeros.
+    /// A read that is retried page by page. Unreadable pages remain zeros.
     struct Salvage: Sendable {
         var purpose: SegmentLog.Purpose
         var bytes: [UInt8]
-        /// Pages without an answer.
+        /// The number of page reads in flight.
         var missing: Int
     }
 }
@@ -57,10 +54,10 @@ struct LogRecovery: Sendable {
 extension SegmentLog {
     /// Reads in flight while a segment is scanned.
     static var scanDepth: Int { 4 }
-    /// Bytes at the front of a segment that tell what it is.
+    /// The bytes at the start of a segment that are read to identify it.
     static var startBytes: Int { 32 << 10 }
 
-    /// Starts the log of a disk with these files: reads its superblock or makes one.
+    /// Starts the log by reading the superblock, or by creating one on an empty disk.
     package mutating func start(_ inventory: DiskInventory) -> [LogOutput] {
         precondition(phase == .new, "a log starts once")
         (capacity, isReadOnly) = (inventory.capacity, inventory.isReadOnly)
@@ -84,7 +81,7 @@ extension SegmentLog {
                 superblock = try Superblock.newest(in: Array(bytes))
                 try superblock?.check(configuration)
             } catch { return fail(error) }
-            // A first start that was cut short leaves a file without content and no segments.
+            // An interrupted first startup leaves an empty superblock file and no segments.
             guard superblock != nil || files.isEmpty else { return fail(.superblockLost) }
             return isReadOnly ? announceIdentity() : [writeSuperblock()]
         case (.createSuperblock, _): return [writeSuperblock()]
@@ -111,14 +108,14 @@ extension SegmentLog {
                 incarnation: Incarnation(rawValue: 0), sequence: 0,
                 segmentSize: configuration.segmentSize(on: capacity))
         block.owner = configuration.owner
-        // The name of a new disk is drawn at each start.
+        // `configuration.disk` is random at each startup, so it serves as a salt.
         block.incarnation = block.incarnation.next(salt: configuration.disk.rawValue)
         block.sequence += 1
         superblock = block
         return writeCopies(from: 0)
     }
 
-    /// Gives the log another name for votes (M18). `.superblockWritten` follows.
+    /// Changes the ID under which the master votes (M18). `.superblockWritten` follows.
     package mutating func rename(_ vote: DiskID) -> LogOutput {
         precondition(phase == .ready && superblock != nil, "a name for a log that is not known")
         superblock?.vote = vote
@@ -143,7 +140,8 @@ extension SegmentLog {
                 pieces: Array(repeating: page[...], count: Superblock.copies / 2), durable: true))
     }
 
-    /// Begins to replay, after `.identified`, if the configuration has checkpoints. nil: all.
+    /// Starts the replay after `.identified`, for a log with checkpoints. nil replays the whole
+    /// log.
     /// `isConfirmed`: no segment that `start` lists has been reused (invariant 4).
     package mutating func replay(from start: LogStart?, isConfirmed: Bool = false) -> [LogOutput] {
         precondition(phase == .identified, "replay out of order")
@@ -191,7 +189,7 @@ extension SegmentLog {
         }
     }
 
-    /// One bad sector fails a whole read: it costs its page only if every page is read by itself.
+    /// Retries a failed read page by page, so that a bad sector loses only its own page.
     private mutating func salvage(_ purpose: Purpose) -> [LogOutput]? {
         guard var recovery else { return nil }
         let file: UInt32
@@ -254,7 +252,7 @@ extension SegmentLog {
         return reads.map { .disk($0) }
     }
 
-    // Which segment is in which file
+    // Identifying the segments
 
     private func identity(_ generation: UInt64) -> SegmentIdentity {
         guard let superblock else { preconditionFailure("no superblock") }
@@ -278,7 +276,7 @@ extension SegmentLog {
         } catch .version(let format, let found) {
             return fail(.version(format, found: found))
         } catch {
-            // Zeros were never written; anything else may be a segment with a rotten header.
+            // A file of zeros was never written. Any other may be a segment with a corrupt header.
             if !bytes.allSatisfy({ $0 == 0 }) || bytes.isEmpty {
                 recovery?.suspects.append(file)
             }
@@ -343,12 +341,12 @@ extension SegmentLog {
         recovery.chain = Self.chain(
             of: recovery.candidates.filter { $0.generation >= position.generation })
         recovery.candidates = []
-        // The first entry for a file counts. What cannot be read is never overwritten.
+        // The first entry for a file wins. An unreadable file is kept, and never overwritten.
         files.keep(
             recovery.chain.map { LogSegment(number: $0.file, generation: $0.generation) }
                 + (recovery.start?.segments ?? [])
                 + recovery.unreadable.map { LogSegment(number: $0, generation: 0) })
-        // A crash came while it was made: a write to it could still find no space.
+        // A crash interrupted the creation of a short file, so a write to it could hit ENOSPC.
         let short = files.freeUnknown(size: superblock?.segmentSize ?? 0)
         var outputs = isReadOnly ? [] : short.map { removeSegment($0) }
         if !recovery.unreadable.isEmpty {
@@ -356,7 +354,7 @@ extension SegmentLog {
             outputs.append(.damaged(LogDamage(numbers: lost...lost, records: [])))
         }
         if position.generation > 0, recovery.chain.first?.generation != position.generation {
-            // The segment that the checkpoint goes on in is lost, and what followed with it.
+            // The segment with the checkpoint's position is lost, and so are its later records.
             let lost = position.number.next
             outputs.append(.damaged(LogDamage(numbers: lost...lost, records: [])))
         }
@@ -369,7 +367,7 @@ extension SegmentLog {
     private static func chain(of candidates: [LogRecovery.Candidate]) -> [LogRecovery.Candidate] {
         let sorted = candidates.sorted { $0.generation < $1.generation }
         var chain: [LogRecovery.Candidate] = []
-        // The lowest predecessor that the candidates from `later` on name.
+        // The lowest predecessor generation in the links of the candidates from `later` on.
         var lowest = UInt64.max
         var later = sorted.count
         for candidate in sorted.reversed() {
@@ -382,7 +380,7 @@ extension SegmentLog {
         return chain.reversed()
     }
 
-    /// Begins with the segment at `index` of the chain, or ends the replay.
+    /// Starts to replay the segment at `index` of the chain, or ends the replay.
     mutating func beginScan(now: Instant) -> [LogOutput] {
         guard var recovery, let size = superblock?.segmentSize else { return [] }
         guard recovery.index < recovery.chain.count else {
@@ -411,7 +409,7 @@ extension SegmentLog {
         return hasFooter ? [readFooter()] : scan(now: now)
     }
 
-    /// Takes the bytes that arrived, in order, and asks for more.
+    /// Scans the bytes that have arrived, in order, and reads ahead.
     mutating func scan(now: Instant) -> [LogOutput] {
         guard var recovery, var scanner = recovery.scanner else { return [] }
         self.recovery = nil
@@ -475,8 +473,8 @@ extension SegmentLog {
                     file: last.file, identity: identity(last.generation), link: link,
                     offset: scanner.end, isFresh: false)
             } else {
-                // No number of a group that may have been torn away comes again; the most that
-                // one group and the queue behind it can have used is far below this.
+                // Skips all numbers that a torn group may have used. One group and the queue behind
+                // it use far fewer than this gap.
                 nextNumber = LogNumber(rawValue: sequencer.highest.rawValue + (1 << 20))
             }
             isUnmarked = true

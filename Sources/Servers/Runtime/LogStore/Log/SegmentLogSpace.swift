@@ -1,57 +1,55 @@
-// What the log takes of the file system, and what it does when that has no space.
+// Returns free segments to the file system, and handles ENOSPC.
 //
-// A segment that nothing needs any more is written again, which is quicker than a new one. So as
-// many free ones are kept as were begun lately, and those that the log's user wants; the others go
-// back to the file system.
+// Reusing a free segment is faster than creating one. The log therefore keeps as many free segments
+// as it has opened recently, and those that its owner wants. It removes the others.
 //
-// A file system that copies what is written again (btrfs, ZFS) can find no space for a write into
-// a segment although space was set aside for it, and so can a device that promised more than it has
-// (a thin volume). Nothing is broken then: the same bytes are written to the same place again until
-// there is space, and meanwhile there is no room. Writers wait for so long as the masters need to
-// give the disk's sets to others, as with any slow disk (C21); after that it counts as full.
+// A write into a preallocated segment can still hit ENOSPC on a copy-on-write file system (btrfs,
+// ZFS) or a thin volume. This is not a failure: the log repeats the same write until it succeeds,
+// and reports no room meanwhile. Writers wait as for a slow disk (C21), long enough for the masters
+// to move the disk's sets. After that, the disk counts as full.
 //
 // Invariants:
-//  1. A refused write is issued again as a whole, never its flush alone (S4), and nothing that
-//     comes after it in the log is written before.
-//  2. The segments that `wanted` asks for are never given back, so that none is made and removed
-//     in turns.
+//  1. A refused write is repeated as a whole, never its flush alone (S4). No later part of the log
+//     is written before it.
+//  2. The segments that `wanted` requires are never removed, so creation and removal cannot
+//     alternate.
 
 import Base
 
-/// Writes that found no space.
+/// The writes that failed with ENOSPC.
 struct Refusal: Sendable {
-    /// Those that wait to be issued again.
+    /// The writes that wait for their retry.
     var writes: [SegmentLog.Purpose]
-    /// When they are.
+    /// The time of the next retry.
     var again: Instant
-    /// How often they were issued again.
+    /// The number of retries so far.
     var rounds = 0
 
-    /// No other disk has taken the place of this one in time.
+    /// Whether the refusal has outlasted the time in which the masters replace a slow disk.
     var isLasting: Bool { rounds >= Self.patience }
     private static let patience = 10
 }
 
 extension SegmentLog {
-    /// So long a segment that was begun lets a free one stay.
+    /// Each opened segment keeps one free segment from removal for this time.
     private static var spareTime: Interval { .seconds(15) }
-    /// Begun segments that are remembered: more are not kept for them.
+    /// The most free segments that are kept for recently opened ones.
     private static var spareSegments: Int { 64 }
-    /// Segments that are removed at a time, so that groups don't wait for it.
+    /// The most concurrent removals, so that they do not delay groups.
     private static var removals: Int { 2 }
-    /// After something found no space, it is tried again so much later.
+    /// The pause before a retry after ENOSPC.
     static var retryPause: Interval { .seconds(1) }
 
-    // Segments that hold nothing
+    // Free segments
 
-    /// Nothing in these segments is needed any more, by word of a durable checkpoint.
+    /// Frees segments that a durable checkpoint has made obsolete.
     package mutating func release(_ segments: [UInt32]) {
         guard phase == .ready else { return }
         let current = open?.file
         files.release(segments.filter { $0 != current })
     }
 
-    /// The open segment is so full that another is to be there.
+    /// Whether the open segment is more than half full, so that the next one must exist.
     var isHalfFull: Bool {
         guard let open, let size = superblock?.segmentSize else { return false }
         return open.offset > size / 2
@@ -62,7 +60,7 @@ extension SegmentLog {
         begun.append(now)
     }
 
-    /// Free segments beside the one that comes next and those that are wanted, if `kept` stay.
+    /// The number of free segments to remove, while keeping `kept`, the next one and those wanted.
     private func surplus(keeping kept: Int) -> Int {
         let next = open == nil || isHalfFull ? 1 : 0
         if refusal != nil { return files.unused - next }
@@ -86,7 +84,7 @@ extension SegmentLog {
         return .disk(.remove(issue(.removeSegment(file: number)), .segment(number)))
     }
 
-    /// When a segment may be removed, or a write is issued again, although nothing happened.
+    /// The time of the next removal of a segment, or of the next retry of a write.
     var spaceTime: Instant {
         if let refusal, !refusal.writes.isEmpty { return refusal.again }
         guard phase == .ready, files.removing < Self.removals, let first = begun.first,
@@ -95,9 +93,9 @@ extension SegmentLog {
         return first + Self.spareTime
     }
 
-    // Writes that find no space
+    // ENOSPC
 
-    /// Whether the write is only to be issued again.
+    /// Schedules a retry if a group or the superblock hit ENOSPC. Returns whether it did.
     mutating func refuses(_ purpose: Purpose, _ why: DiskFailure, _ now: Instant) -> Bool {
         switch purpose {
         case .group, .writeSuperblock: break
@@ -110,7 +108,7 @@ extension SegmentLog {
         return true
     }
 
-    /// Such a write found its space.
+    /// Ends the refusal after a successful write, unless other writes wait for their retry.
     mutating func endRefusal() {
         if refusal?.writes.isEmpty ?? false { refusal = nil }
     }

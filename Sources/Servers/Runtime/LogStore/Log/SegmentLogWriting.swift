@@ -1,4 +1,4 @@
-// The writing half of the log: groups, and the segments they go to.
+// Writes the groups of the log, and opens and creates their segments.
 // Invariants:
 //  1. A group lies in one segment and is one durable write; its last page is never rewritten.
 //  2. A fresh segment's header page goes out in one write with its first group.
@@ -7,17 +7,17 @@
 import Base
 
 extension SegmentLog {
-    /// Payloads below this are copied among the headers: fewer pieces for the disk.
+    /// Smaller payloads are copied into the header buffer, so that the write has fewer pieces.
     static var inlinePayload: Int { 4 << 10 }
 
-    /// Whether a group with so many bytes of record headers fits, with the footer behind it.
+    /// Whether a group and the footer, with `headers` more bytes, fit into the open segment.
     func hasRoom(for length: Int, headers: Int) -> Bool {
         guard let open, let size = superblock?.segmentSize else { return false }
         return open.offset + length + (footer?.length(with: headers) ?? 0) <= size
     }
 
-    /// Rolls to the next segment where the open one is too full. Without a segment to roll to it
-    /// makes one, and the group waits; on a full disk, until its user's checkpoints free one.
+    /// Switches to a free segment if the group does not fit. Without a free segment, the group
+    /// waits until one is created or, on a full disk, until a checkpoint frees one.
     mutating func makeRoom(for length: Int, headers: Int, _ now: Instant) -> [LogOutput] {
         if hasRoom(for: length, headers: headers) { return [] }
         let previous = position
@@ -43,8 +43,8 @@ extension SegmentLog {
         return configuration.waitsForRoom ? [] : fail(.full)
     }
 
-    /// Makes the next segment while the open one still has room, and those that are wanted; after
-    /// a refusal one from time to time.
+    /// Creates the next segment before it is needed, and those that `wanted` requires. After
+    /// ENOSPC, it retries periodically.
     mutating func createAhead(_ now: Instant) -> [LogOutput] {
         guard canGrow, !files.isCreating else { return [] }
         let isWanted = isHalfFull && files.unused == 0 || open != nil && files.count < wanted
@@ -67,7 +67,8 @@ extension SegmentLog {
             files.endCreating(number, exists: true)
             retryAt = nil
         case .failed(.noSpace):
-            // Others filled the file system: go on with what there is (C20).
+            // Others have filled the file system. The log continues with its existing segments
+            // (C20).
             files.endCreating(number, exists: false)
             retryAt = now + Self.retryPause
         case .failed(let why): return fail(.disk(.segment(number), why))
@@ -75,8 +76,8 @@ extension SegmentLog {
         return []
     }
 
-    /// Makes one write of the first `count` records of the queue, with the group header. `start`:
-    /// where the records begin in the group. `length`: of the group.
+    /// Builds the write of a group from the first `count` queued records. `start` is the offset of
+    /// the records in the group, and `length` is the size of the group.
     mutating func writeGroup(count: Int, start: Int, length: Int) -> DiskEffect {
         guard let segment = open else { preconditionFailure("no open segment") }
         let first = queue.first?.number ?? nextNumber
@@ -93,7 +94,7 @@ extension SegmentLog {
             first: first, last: durable, end: segment.offset + length, places: [], copies: [])
         group.places.reserveCapacity(count)
         var headers: [Range<Int>] = []
-        // Payloads that stay where they are, and where in `writer` they belong.
+        // The payloads that are not copied, with their insertion offsets in `writer`.
         var outside: [(at: Int, payload: ArraySlice<UInt8>)] = []
         var outsideBytes = 0
         for record in queue[..<count] {
@@ -159,7 +160,7 @@ extension SegmentLog {
         frame.encode(record.header, into: &writer)
     }
 
-    /// The headers with the payloads between them.
+    /// Interleaves the header buffer with the payloads that were not copied.
     private static func pieces(
         of bytes: [UInt8], with outside: [(at: Int, payload: ArraySlice<UInt8>)]
     ) -> [ArraySlice<UInt8>] {

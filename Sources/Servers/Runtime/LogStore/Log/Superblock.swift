@@ -1,7 +1,6 @@
-// The superblock of a disk: who it is. Four copies of 4 KiB; two are written at a time, so that
-// two good ones are there at any moment. Each carries a sequence; the highest valid one counts.
-// Magic (first 4 bytes), version (next 2) and the CRC of the page (last 4) stay where they are in
-// every version.
+// The superblock, which identifies a disk. It has four copies of 4 KiB. Two are written at a time,
+// so two valid ones always exist. The valid copy with the highest sequence wins. The magic (first 4
+// bytes), the version (next 2) and the CRC (last 4) have the same offsets in every version.
 
 package import Base
 
@@ -10,14 +9,12 @@ package struct Superblock: Hashable, Sendable {
     package var cell: CellID
     package var owner: DiskOwner
     package var disk: DiskID
-    /// The present run, or the last one; a restart is a new incarnation.
+    /// The current or most recent run. Each restart is a new incarnation.
     package var incarnation: Incarnation
     /// Raised by every write of the superblock.
     var sequence: UInt64
-    /// Bytes of a segment of its log.
     package var segmentSize: Int
-    /// Under which name its master votes (M18): the disk's own, or a later one where the log was
-    /// found damaged.
+    /// The ID under which a master votes (M18): the disk's ID, or a new one after log damage.
     package var vote: DiskID
     /// The sequence of the *confirmed* checkpoint: no segment that it lists has been reused or
     /// removed. 0 if there is none. Earlier releases ignore this field and reset it to 0.
@@ -53,7 +50,7 @@ package struct Superblock: Hashable, Sendable {
         return writer.bytes
     }
 
-    /// Reads one copy. Errors: checksum for a damaged one, version for another release's.
+    /// Decodes one copy. Throws `checksum` if it is damaged, and `version` for another release's.
     init(decoding page: ArraySlice<UInt8>) throws(DecodeError) {
         guard page.count == Self.copySize else { throw .truncated }
         var tail = ByteReader(page.suffix(4))

@@ -1,44 +1,43 @@
-// The checkpoints of a log's user on its disk (M15, M16): two files that take turns.
+// The checkpoints of a master, which alternate between two files on its disk (M15, M16).
 //
 //   start:  read both manifests -> read the blocks of the newer -> (bad: of the older) -> loaded
 //   later:  write the blocks as they come -> write the manifest -> sync -> written
 //
 // Invariants:
 //  1. The newest durable checkpoint is never overwritten while the next one is written.
-//  2. A block counts when it has the hash that its plan says, a manifest when its checksum is
-//     right: whatever else is in the file is of another checkpoint.
-//  3. A segment of the log is released when two durable checkpoints begin to read behind it: either
-//     may be the start of a replay.
+//  2. A block is valid if it has the hash in its plan, and a manifest if its checksum is right. Any
+//     other content of the file belongs to another checkpoint.
+//  3. A log segment is released only if it precedes the replay positions of two durable
+//     checkpoints, because a replay may start from either.
 
 package import Base
 
 package enum CheckpointOutput: Sendable {
     case disk(DiskEffect)
-    /// The blocks of a checkpoint follow; what came before of another is void.
+    /// The blocks of this checkpoint follow. Discard any blocks of a previous `loading`.
     case loading(CheckpointManifest)
     case block([UInt8])
-    /// All blocks came.
+    /// All blocks have been delivered.
     case loaded
-    /// There is no checkpoint, or none that is whole.
+    /// No intact checkpoint exists. `wasThere` tells whether a damaged one does.
     case none(wasThere: Bool)
     /// The file of a checkpoint is damaged.
     case damaged(DiskFile)
-    /// The checkpoint that was finished is durable.
+    /// The checkpoint passed to `finish` is durable.
     case written(CheckpointManifest)
-    /// The file system has no space for the checkpoint that was being written: it is void.
+    /// The checkpoint in progress was abandoned for lack of space.
     case full
-    /// A read that was asked for; empty if it failed.
+    /// The result of `read`; empty if the read failed.
     case page(DiskOperation, [UInt8])
     case failed(LogFailure)
 }
 
-/// The two files and what is in them.
 package struct CheckpointFiles: Sendable {
     private enum Step: Hashable, Sendable { case create, block, manifest, sync }
     private enum Purpose: Hashable, Sendable {
         case readManifest(UInt8)
         case readBlock(UInt8, Int)
-        /// Of the writer with this number.
+        /// The number identifies the `Writer` that issued the operation.
         case write(Step, Int)
         case page
     }
@@ -65,14 +64,14 @@ package struct CheckpointFiles: Sendable {
         cell: CellID(high: 0, low: 0), disk: DiskID(rawValue: 0), generation: 0)
     private var operations: [DiskOperation: Purpose] = [:]
     private var files: [UInt8] = []
-    /// Durable and whole, the newest first.
+    /// The durable, intact checkpoints, newest first.
     private var kept: [Kept] = []
     private var writer: Writer?
     private var writers = 0
-    // At the start
+    // Startup
     /// The manifests that are being read, by file.
     private var readers: [UInt8: ManifestReader] = [:]
-    /// Not tried yet, the oldest first.
+    /// The checkpoints that have not been tried, oldest first.
     private var found: [Kept] = []
     private var wasThere = false
     private var loading: Kept?
@@ -87,7 +86,7 @@ package struct CheckpointFiles: Sendable {
     /// The slot of the older one of two durable checkpoints.
     package var olderSlot: Slot? { kept.count == 2 ? kept[1].manifest.plan.slot : nil }
     package var isWriting: Bool { writer != nil }
-    /// Another block may be written now.
+    /// Whether another block may be added now.
     package var hasRoom: Bool {
         writer.map { $0.inFlight < 2 && $0.manifest == nil } ?? false
     }
@@ -181,7 +180,7 @@ package struct CheckpointFiles: Sendable {
         return [.block(bytes)] + loadBlock(&log)
     }
 
-    /// The checkpoint that is being loaded is no good: tries the other.
+    /// Rejects the checkpoint that is being loaded, and tries the other one.
     package mutating func reject(_ log: inout SegmentLog) -> [CheckpointOutput] {
         guard let bad = loading ?? kept.first else { return [] }
         kept = []
@@ -191,11 +190,11 @@ package struct CheckpointFiles: Sendable {
 
     // MARK: Writing
 
-    /// Begins to write a checkpoint into the file that has not the newest one.
+    /// Begins a checkpoint in the file that does not have the newest one.
     package mutating func begin(_ log: inout SegmentLog) -> [CheckpointOutput] {
         precondition(writer == nil, "one checkpoint is written at a time")
         let file: UInt8 = kept.first?.file == 0 ? 1 : 0
-        // From now on there is nothing whole in it.
+        // The file's old checkpoint is about to be overwritten.
         kept.removeAll { $0.file == file }
         writers += 1
         writer = Writer(number: writers, file: file)
@@ -240,8 +239,8 @@ package struct CheckpointFiles: Sendable {
         CheckpointPlan(slot: slot, entry: entry, head: head, blocks: writer?.blocks ?? [])
     }
 
-    /// All blocks were added. A start from this checkpoint reads the log from `position` on; what
-    /// it needs of the log must be durable there.
+    /// Completes the checkpoint after its last block. A replay will start at `position`, so the
+    /// records that it needs must be durable from there on.
     package mutating func finish(
         _ plan: CheckpointPlan, note: [UInt8], position: LogPosition, _ log: inout SegmentLog
     ) -> [CheckpointOutput] {
@@ -265,14 +264,13 @@ package struct CheckpointFiles: Sendable {
         return outputs + writeManifest(&log)
     }
 
-    /// Gives up what is being written.
     package mutating func abandon() {
         if let file = writer?.file { kept.removeAll { $0.file == file } }
         writer = nil
     }
 
     private mutating func giveUp(at step: Step) -> [CheckpointOutput] {
-        // A file for which there was no room is not there.
+        // A create that failed leaves no file.
         if step == .create, let file = writer?.file { files.removeAll { $0 == file } }
         abandon()
         return [.full]
@@ -301,7 +299,7 @@ package struct CheckpointFiles: Sendable {
 
     // MARK: Reading
 
-    /// Reads bytes of a block of a kept checkpoint; nil if it is not there (any more).
+    /// Reads a part of a block of a durable checkpoint. Returns nil if no such block is kept.
     package mutating func read(
         _ mark: CheckpointMark, block: Int, offset: Int, length: Int, _ log: inout SegmentLog
     ) -> DiskEffect? {

@@ -1,23 +1,21 @@
-// The first block of a checkpoint's file (FORMATS.md): what the checkpoint consists of, and
-// where in the log a start from it goes on. It is written last, so a checkpoint is there when its
-// manifest is and every block has the hash that the plan says. The content of a *large* manifest
-// does not fit its block, and follows the last block of the plan instead.
+// The first block of a checkpoint file (FORMATS.md). It lists the checkpoint's blocks and the log
+// position of the replay. It is written last: a checkpoint is valid if its manifest is intact and
+// every block has the hash in the plan. The content of a *large* manifest does not fit the first
+// block, and follows the last block of the plan instead.
 
 package import Base
 
-/// What a checkpoint's file says of itself.
 package struct CheckpointManifest: Hashable, Sendable {
     package let plan: CheckpointPlan
     package let planBytes: [UInt8]
-    /// Of the plan.
+    /// The slot and the hash of the plan.
     package let mark: CheckpointMark
-    /// Bytes of the user of the log, at most `noteBound`: what it was before the records behind.
+    /// The state of the log's user before the replayed records; opaque, at most `noteBound` bytes.
     package var note: [UInt8]
     /// Where a start from this checkpoint begins to read the log.
     package var start: LogStart
 
-    /// Bytes of the file that it has for itself; block n of the plan, from 0, is at (n + 1) times
-    /// as much.
+    /// The space reserved for the manifest. Block n of the plan starts at (n + 1) * `stride`.
     static let stride = 1 << 20
     private static let noteBound = 1_024
     private static let smallSegmentBound = 4_096
@@ -99,7 +97,7 @@ package struct CheckpointManifest: Hashable, Sendable {
         let offset: Int
         let length: Int
 
-        /// Errors: checksum for a damaged or foreign one, version for another release's.
+        /// Throws `checksum` for a damaged or foreign header, and `version` for another release's.
         init(decoding bytes: [UInt8], _ identity: SegmentIdentity) throws(DecodeError) {
             var version = ByteReader(bytes.dropFirst(4))
             let isLarge = try version.read(UInt16.self) == Self.largeVersion

@@ -1,18 +1,16 @@
-// What a store gives to the comparison of copies, the second half of a scrub (C18). Copies are
-// compared by content: what is stored may differ from copy to copy.
+// The store's part in the comparison of replicas, the second phase of a scrub (C18). Replicas are
+// compared by content, because their stored extents may differ.
 
 package import Base
 import Blocks
 
 extension StoredBlock {
-    /// By which copies of it are compared: the sum of its content, or of nothing where it is lost;
-    /// nil if it can't be told.
+    /// The checksum of the content, or `lostDigest` for a lost block; nil if it is unreadable.
     package var digest: Checksum? {
         self == .lost ? Self.lostDigest : content.map { Checksum(of: $0) }
     }
-    /// Of a lost block.
     package static let lostDigest = Checksum(value: 0)
-    /// The content of the whole block, zeros where nothing was written; nil if it can't be told.
+    /// The content of the whole block, with zeros for unwritten bytes; nil if it is unreadable.
     package var content: [UInt8]? {
         guard case .pieces(let pieces) = self else { return nil }
         var bytes = [UInt8](repeating: 0, count: Limits.block)
@@ -32,33 +30,33 @@ extension StoredBlock {
 }
 
 extension DiskStore {
-    /// Every segment was read in the pass under way; the copies are to be compared.
+    /// Whether the current pass has read all segments and is comparing replicas.
     package var isComparing: Bool {
         phase == .ready && scrubber.progress.isRunning && scrubber.progress.isComparing
     }
-    /// Sets up to this one are compared.
+    /// The last set whose comparison is complete.
     package var comparedThrough: SetID { scrubber.progress.compared }
 
-    /// Whether the next comparison is to begin.
+    /// Whether the next comparison is due.
     package func mayCompare(now: Instant) -> Bool {
         isComparing && scrubber.isDue(now, isBusy: !reads.jobs.isEmpty || log.isWriting)
     }
-    /// The next comparison is not due before.
+    /// Postpones the next comparison.
     package mutating func holdComparison(until due: Instant) { scrubber.due = due }
-    /// So many stored bytes were compared.
+    /// Paces the scrub after a comparison of this many stored bytes.
     package mutating func noteCompared(bytes: Int, now: Instant) {
         scrubber.pace(read: bytes, stored: bytes, of: scrubbedBytes, now)
     }
-    /// A set is done.
+    /// Notes that the comparison of a set is complete.
     package mutating func noteCompared(_ set: SetID) {
         scrubber.progress.compared = set
         scrubber.isUnsaved = true
     }
-    /// All are; the pass is over.
+    /// Ends the pass after the last set.
     package mutating func endComparison(now: Instant, wall: Timestamp) {
         scrubber.end(now, wall)
     }
-    /// Copies of a block differ. `isDisputed`: nobody can tell which one is right.
+    /// Counts a block whose replicas differ. `isDisputed` means that the correct one is unknown.
     package mutating func noteDifference(isDisputed: Bool) {
         scrubber.progress.differed += 1
         if isDisputed { scrubber.progress.disputes += 1 }
@@ -80,11 +78,11 @@ extension DiskStore {
     package func chunks(of set: SetID) -> [ChunkID] {
         chunks.slots.ids(of: set).sorted()
     }
-    /// Blocks of a chunk from the first to the last with anything in it.
+    /// The length of a chunk in blocks, up to its last extent.
     package func blockCount(_ chunk: ChunkID) -> Int {
         chunks[chunk]?.pages.last?.entries.last.map { Int($0.block) + 1 } ?? 0
     }
-    /// How far the committed content of a chunk goes on from a byte without a gap.
+    /// The end of the contiguous committed content that begins at `start`.
     package func contentEnd(of chunk: ChunkID, from start: UInt32) -> UInt32 {
         guard let state = chunks[chunk] else { return start }
         var end = Int(start)
@@ -107,7 +105,7 @@ extension DiskStore {
             state.entries(block).reduce(sum) { $0 + Int($1.stored) }
         }
     }
-    /// The last committed record that a block is made of; `.none` without any.
+    /// The newest committed record of a block; `.none` if the block is empty.
     package func newest(_ chunk: ChunkID, _ block: Int) -> RecordNumber {
         chunks[chunk]?.entries(block).last?.number ?? .none
     }

@@ -1,18 +1,17 @@
-// The scrub of a store: reads every record that the index needs, segment by segment, and checks
-// it as a read does (C18). So it finds rot, writes that went elsewhere or were lost (the index
-// names a place where the record is not), and the damage of whatever was written over it.
+// The scrub of a store reads every live record, segment by segment, and verifies it as a read does
+// (C18). It detects bit rot, lost and misdirected writes, and the records that those overwrote.
 //
 // Invariants:
-//  1. What it finds goes the way of damage that a read finds: the ledger, then a peer (C17).
-//  2. Its progress is in the log and in every checkpoint.
+//  1. Damage is handled as after a read: the ledger lists it, and a peer repairs it (C17).
+//  2. The progress is saved in the log and in every checkpoint.
 
 package import Base
 
 extension DiskStore {
     static let scrubKind = LogRecordKind(rawValue: 3)
 
-    /// How far the scrub is. All that was found damaged or met is damaged now, or counts as
-    /// repaired: a start, or an epoch, may find or end damage that nobody counted.
+    /// The progress, with counters adjusted so that `found` + `met` = `damaged` + `repaired`. A
+    /// startup or an epoch start can find or clear damage without counting it.
     package var scrubProgress: ScrubProgress {
         var progress = scrubber.progress
         let (known, now) = (progress.found + progress.met, damaged)
@@ -21,39 +20,39 @@ extension DiskStore {
         return progress
     }
 
-    /// Bytes that it reads in a second, while it reads.
+    /// The bytes per second that a running scrub reads.
     package var scrubRate: UInt64 { scrubber.rate(scrubbedBytes) }
-    /// What a pass reads, at the most: everything, and once more where copies are compared.
+    /// The most bytes that a pass reads: all data once to verify it, and once to compare replicas.
     var scrubbedBytes: UInt64 { usage.stored * 2 }
-    /// Records that are damaged now.
+    /// The number of records that are currently damaged.
     package var damaged: UInt64 {
         damagedSets.reduce(0) { $0 + (ledger($1)?.damagedRecords ?? 0) }
     }
 
-    /// Where a damaged record is in its file, if that is known.
+    /// The chunk and block of a damaged record, if known.
     package func damagedPlace(_ set: SetID, _ number: RecordNumber) -> DamagedPlace? {
         damage.first { $0.set == set && $0.number == number }?.place
     }
-    /// Where damage is now: some of the places.
+    /// A bounded sample of the blocks that are currently damaged.
     package var damagedPlaces: [DamagedPlace] {
         presentDamage.map(\.place)
     }
-    /// What of `damage` nothing has repaired.
+    /// The entries of `damage` that are not repaired yet.
     private var presentDamage: [(set: SetID, number: RecordNumber, place: DamagedPlace)] {
         damage.filter { ledger($0.set)?.rotten.contains($0.number) ?? false }
     }
 
-    /// When `scrub` wants to be called although nothing happened.
+    /// The time at which `scrub` must be called, even without other events.
     package func scrubTime(_ now: Instant) -> Instant {
         phase == .ready ? scrubber.wakeTime(now) : Instant(nanoseconds: .max)
     }
 
-    /// Takes what operators order.
+    /// Applies an operator's order.
     package mutating func scrub(_ order: ScrubOrder, now: Instant) {
         if phase == .ready { scrubber.obey(order, now) }
     }
 
-    /// Reads on if it is time; to be called in each turn, before `flush`.
+    /// Issues the next read if it is due. Call it in each turn, before `flush`.
     package mutating func scrub(now: Instant, wall: Timestamp) -> [StoreOutput] {
         guard phase == .ready else { return [] }
         if scrubber.due == nil { scrubber.plan(now, wall) }
@@ -85,7 +84,7 @@ extension DiskStore {
         }
     }
 
-    /// Leaves the segment that is done for the next one with anything in it; false at the end.
+    /// Advances to the next segment with live records. Returns false at the end of the pass.
     private mutating func beginSegment() -> Bool {
         if let done = scrubber.segment {
             scrubber.progress.cursor = done.generation
@@ -112,7 +111,7 @@ extension DiskStore {
         return true
     }
 
-    /// Whether the index still needs the record there, and it is not known to be damaged.
+    /// Whether the record is live at this position, and not known to be damaged.
     private func isListed(_ item: ScrubItem) -> Bool {
         guard let ledger = ledger(item.set), !ledger.rotten.contains(item.item.number) else {
             return false
@@ -124,7 +123,7 @@ extension DiskStore {
         }
     }
 
-    /// Reads the next records that lie close together.
+    /// Reads the next run of adjacent records.
     private mutating func readScrubbed(_ now: Instant) -> StoreOutput {
         let (run, range) = Self.nextRun(of: scrubber.items)
         let segment = run[run.startIndex].item.place.segment
@@ -138,7 +137,7 @@ extension DiskStore {
             .read(operation, .segment(segment), offset: range.lowerBound, length: range.count))
     }
 
-    /// The first items that lie so close together that one read gets them, and what it reads.
+    /// The leading items that one disk read can cover, and the range of that read.
     static func nextRun(
         of items: ArraySlice<ScrubItem>
     ) -> (run: ArraySlice<ScrubItem>, range: Range<Int>) {
@@ -168,7 +167,7 @@ extension DiskStore {
         return outputs
     }
 
-    /// The record is not what the index says; counted once, as found or as met.
+    /// Marks a record as damaged. It counts once, as `found` by a scan or `met` by a read.
     mutating func damaged(
         _ set: SetID, _ item: ReadItem, _ place: DamagedPlace?,
         _ count: WritableKeyPath<ScrubProgress, UInt64>
@@ -187,8 +186,8 @@ extension DiskStore {
         return .damaged(set, item.epoch, item.number)
     }
 
-    /// Marks the records of missing segment files as damaged. A pass reads only the files that
-    /// exist, so the start does this.
+    /// Marks the records of missing segment files as damaged. This happens at startup, because a
+    /// pass reads only existing files.
     mutating func markLostSegments() {
         var lost = book.used.filter { log.files.generation(of: $0) == nil }[...]
         while !lost.isEmpty {
@@ -203,7 +202,7 @@ extension DiskStore {
         }
     }
 
-    /// Where the damage is that a start found, or a checkpoint told of.
+    /// Finds the chunks and blocks of the damaged records from the replay or the checkpoint.
     mutating func locateDamage() {
         for ledger in ledgers {
             for number in ledger.rotten where damage.count < Limits.damagedPlaces {
@@ -219,7 +218,7 @@ extension DiskStore {
         finders = []
     }
 
-    /// Logs the progress, unless that would take room that something else needs.
+    /// Logs the progress, unless the disk is short of space or room.
     private mutating func saveScrub(_ now: Instant) {
         guard scrubber.isUnsaved, scrubber.savedAt.map({ now - $0 >= Scrubber.savePause }) ?? true
         else { return }

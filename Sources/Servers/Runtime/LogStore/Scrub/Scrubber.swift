@@ -1,24 +1,23 @@
-// When the scrub of a disk reads, and how much (C18).
+// The schedule and the rate of a disk's scrub (C18).
 //
-//   resting -> running (a pass: every segment in the order of its generation; then the copies of
-//   the sets of which this disk is the primary are compared, set by set) -> resting
-//   paused: by order of an operator; a pass goes on where it was
+// A pass reads the segments in the order of their generations. It then compares the replicas of
+// each set whose primary is this disk. An operator can pause a pass, which later resumes at the
+// same point.
 //
 // Invariants:
-//  1. A pass takes seven eighths of the period, or as long as the bound of bytes/s makes it.
-//  2. One read is on its way at a time; it waits for the disk's other work, but not for ever.
-//  3. What is written after a pass began is left to the next one.
+//  1. A pass takes 7/8 of the period, or longer if `bytesPerSecond` limits it.
+//  2. One read is in flight at a time. It yields to other disk I/O for a bounded time.
+//  3. Data that is written after a pass began is left to the next pass.
 
 package import Base
 
 /// How the scrub of a disk is paced.
 package struct ScrubConfiguration: Hashable, Sendable {
-    /// Within it everything at rest is read once.
+    /// All stored data is read once in this period.
     package var period: Interval
-    /// Bytes that are read in a second, at most; at least 1.
+    /// The highest read rate; at least 1.
     package var bytesPerSecond: UInt64
 
-    /// Both fields at once.
     package init(
         period: Interval = Limits.scrubPeriod, bytesPerSecond: UInt64 = Limits.scrubRate
     ) {
@@ -26,14 +25,14 @@ package struct ScrubConfiguration: Hashable, Sendable {
         self.period = period
         self.bytesPerSecond = bytesPerSecond
     }
-    /// Between the beginnings of two passes.
+    /// The time between the starts of two passes.
     var spacing: Interval { Interval(nanoseconds: period.nanoseconds / 8 * 7) }
 }
 
-/// A record that is to be verified, as the index has it.
+/// A record to verify or to move, as the index lists it.
 struct ScrubItem: Sendable {
     var set: SetID
-    /// Of a write.
+    /// nil unless the record is a write.
     var chunk: ChunkID?
     var block: Int
     var item: ReadItem
@@ -43,17 +42,16 @@ struct ScrubItem: Sendable {
     }
 }
 
-/// See the head of this file.
 struct Scrubber: Sendable {
-    /// One disk read, and what it verifies.
+    /// One disk read, and the records that it covers.
     struct Part: Sendable {
         var operation: DiskOperation
         var offset: Int
         var items: ArraySlice<ScrubItem>
     }
-    /// So long a due read waits for the disk's other work.
+    /// The longest time for which a due read yields to other disk I/O.
     static let patience = Interval.milliseconds(100)
-    /// Progress is logged this often, at the most.
+    /// The shortest time between two progress records.
     static let savePause = Interval.seconds(1)
     /// One scan of the index collects the records of several segments, up to these limits.
     static let scannedSegments = 64
@@ -61,24 +59,24 @@ struct Scrubber: Sendable {
 
     let configuration: ScrubConfiguration
     var progress = ScrubProgress()
-    /// The segment that is being verified, and what of it is still to be read, by offset.
+    /// The segment that is being verified, and its unread records by offset.
     var segment: LogSegment?
     var items: ArraySlice<ScrubItem> = []
     /// The segments after it, with their records; the next one is last.
     var queue: [(segment: LogSegment, items: [ScrubItem])] = []
-    /// Looks for what is in the next segments.
+    /// The scan that collects the live records of the next segments.
     var scan: (segments: [LogSegment], scan: SegmentScan)?
     var part: Part?
     /// When the next read is due; nil until it is planned.
     var due: Instant?
-    /// `progress` differs from what the log says.
+    /// Whether `progress` has changed since it was last logged.
     var isUnsaved = false
     var savedAt: Instant?
 
     init(_ configuration: ScrubConfiguration) { self.configuration = configuration }
 
-    /// Plans the next pass, by the wall clock since the last one; a clock that jumped makes it
-    /// wait no longer than one period.
+    /// Schedules the next pass from the wall-clock start of the last one. A clock jump cannot delay
+    /// it by more than one period.
     mutating func plan(_ now: Instant, _ wall: Timestamp) {
         if progress.isRunning || progress.isUrgent {
             due = now
@@ -88,7 +86,8 @@ struct Scrubber: Sendable {
         }
     }
 
-    /// Takes an order; one that is older than the last is the word of a master that lost it.
+    /// Applies an order. One with an older run number comes from an outdated master, and is
+    /// ignored.
     mutating func obey(_ order: ScrubOrder, _ now: Instant) {
         guard order != progress.order, order.run >= progress.order.run else { return }
         if order.run > progress.order.run {
@@ -105,13 +104,13 @@ struct Scrubber: Sendable {
         isUnsaved = true
     }
 
-    /// Whether the next read is to go out.
+    /// Whether the next read may be issued.
     func isDue(_ now: Instant, isBusy: Bool) -> Bool {
         guard !progress.order.isPaused, part == nil, let due, due <= now else { return false }
         return !isBusy || now - due >= Self.patience
     }
 
-    /// A read of so many bytes goes out, for so many stored ones of `total` on the disk.
+    /// Schedules the next read after one of `read` bytes, which covers `stored` of `total` bytes.
     mutating func pace(read: Int, stored: Int, of total: UInt64, _ now: Instant) {
         func pause(_ bytes: Int, _ rate: UInt64) -> Interval {
             let nanoseconds = UInt128(bytes) * 1_000_000_000 / UInt128(rate)
@@ -121,7 +120,7 @@ struct Scrubber: Sendable {
         due = now + max(pause(read, configuration.bytesPerSecond), longest)
     }
 
-    /// Bytes a second of a disk that stores so many; at least 1.
+    /// The bytes per second for a pass over `total` bytes; at least 1.
     func rate(_ total: UInt64) -> UInt64 {
         if progress.isUrgent { return configuration.bytesPerSecond }
         let spacing = UInt128(configuration.spacing.nanoseconds)
@@ -153,11 +152,11 @@ struct Scrubber: Sendable {
         plan(now, wall)
     }
 
-    /// When it wants to be called although nothing happened.
+    /// The time at which the scrub must run, even without other events.
     func wakeTime(_ now: Instant) -> Instant {
         var first = Instant(nanoseconds: .max)
         if !progress.order.isPaused, part == nil {
-            // One that is overdue waits for other work, which wakes it when it is done.
+            // An overdue read waits for other I/O, whose completion triggers a turn.
             first = due.map { $0 > now ? $0 : max(now, $0 + Self.patience) } ?? now
         }
         if isUnsaved { first = min(first, savedAt.map { $0 + Self.savePause } ?? now) }
