@@ -1,50 +1,49 @@
 // Primary-backup replication of one set on one disk (PacificA; C3-C6, C8, C10, C15).
 //
 //  phase         who      meaning                                   left by
-//  waiting       any      no epoch it may act in                    configure, query
+//  waiting       any      has no epoch in which it may act          configure, query
 //  asking        primary  collects the state of every member        all states
-//  catchingUp    primary  fetches what a member has beyond it       last fetched
-//  starting      primary  its EpochStart is on its way to the disk  durable
-//  reconciling   primary  members get what they lack                all have keepThrough, and
-//                                                                   older leases are over
+//  catchingUp    primary  fetches records that only others have     last fetched
+//  starting      primary  waits until its EpochStart is durable     durable
+//  reconciling   primary  sends members the records they lack       all have keepThrough, and
+//                                                                   older leases have expired
 //  serving       primary  numbers and commits writes                a higher epoch
 //  joining       backup   promised the epoch                        begin, and its starts durable
 //  following     backup   appends and acknowledges                  a higher epoch
 //
-// A learner (C9) is joining or following as a backup is, without being a member.
+// A learner (C9) has the phases of a backup, but is not a member.
 //
 // Invariants:
-//  1. It acts only in an epoch whose start is durable here, which is the highest it ever promised,
-//     and which is higher than any that was durable when it was started (C3, C10).
-//  2. Within an epoch its log never shrinks, and grows by consecutive numbers (C4, C6).
-//  3. It acknowledges, and counts for itself, only what is durable (S2).
-//  4. A record is committed when every member has it, in order; then its writer is answered (C5),
-//     unless the members are too few: then it sends the write again, and waits for more of them.
+//  1. A replica acts only in its highest promised epoch. The start of that epoch must be durable
+//     here, and the epoch must exceed all that were durable at startup (C3, C10).
+//  2. Within an epoch, the log never shrinks, and it grows by consecutive numbers (C4, C6).
+//  3. A replica acknowledges, and counts towards a commit, only durable records (S2).
+//  4. Records commit in order, when every member has them. The writer is then answered (C5). If the
+//     set has too few members, the writer must resend the write and wait for more members.
 //  5. Nothing is numbered or answered before everything through keepThrough is committed (C8).
 //
-// Every member is asked before an epoch starts, and a member that has more than the primary gives
-// it. The members of an epoch were members of the one before, or a learner that had everything,
-// so nothing acknowledged is lost (C2, C5), and the starts that they have form one sequence (an
-// epoch that was begun and then overtaken can't kill records that its successors keep). A disk
-// that left may have begun an epoch that nobody else knows; it comes back as a learner, and
-// starts over unless its last start is in the primary's history.
+// The primary queries every member before it starts an epoch, and fetches the records that it
+// lacks. Each member was a member of the previous epoch or a complete learner, so no acknowledged
+// write is lost (C2, C5). The members' epoch starts form one sequence: a superseded epoch cannot
+// truncate records that its successors keep. A former member may have begun an epoch that no other
+// disk knows. It returns as a learner, and starts over unless its last epoch start is in the
+// primary's history.
 
 package import Base
 import DequeModule
 
 package struct SetReplica: Hashable, Sendable {
-    /// What it is doing; see the table.
     enum Phase: Hashable, Sendable {
         case waiting, asking, starting, reconciling, serving, joining, following
         case catchingUp(target: RecordNumber)
     }
-    /// One append on its way to the disk.
+    /// An append that is not durable yet.
     struct Append: Hashable, Sendable {
         enum What: Hashable, Sendable {
             case record(RecordNumber)
             case start(EpochStart)
         }
-        /// Where the host put it, once it told.
+        /// The position in the disk's log; nil until the host calls `placed`.
         var place: LogNumber?
         var what: What
     }
@@ -53,7 +52,7 @@ package struct SetReplica: Hashable, Sendable {
         var number: RecordNumber
         var attempts = 0
         var due = Instant.zero
-        /// Members of this epoch that can't give it.
+        /// The members of this epoch that cannot supply the record.
         var refusals: [DiskID] = []
     }
     /// A peer that waits for a load.
@@ -61,98 +60,94 @@ package struct SetReplica: Hashable, Sendable {
         var number: RecordNumber
         var peer: DiskID
     }
-    /// What was granted to a primary, and until when (C11).
+    /// A read lease that this replica granted (C11).
     struct OpenReadLease: Hashable, Sendable {
         var primary: DiskID
         var until: Instant
     }
-    /// A question about its state.
+    /// A primary's query for this replica's state.
     struct Question: Hashable, Sendable {
         var primary: DiskID
         var run: Incarnation
         var after: Epoch
     }
-    /// A gap that the primary was told about.
+    /// A gap that was reported to the primary.
     struct Complaint: Hashable, Sendable {
         var after: RecordNumber
         var at: Instant
     }
 
-    /// The set and the disk of this replica.
     package let set: SetID
     package let disk: DiskID
     let incarnation: Incarnation
-    /// The highest epoch that was durable at the start: it must not act in it (C10).
+    /// The highest durable epoch at startup. The replica must not act in it (C10).
     let startedIn: Epoch
-    /// A start of an epoch up to this one kills nothing: damage had taken it from this disk.
+    /// A start of an epoch up to this one truncates nothing: it replaces one lost to damage.
     let recordEpoch: Epoch
     /// The host decides when to load records for a learner, and sends `backfill` events.
     let isBackfillScheduled: Bool
 
     var phase = Phase.waiting
-    /// The highest epoch it heard of; it refuses lower ones (C3).
+    /// The highest epoch that the replica has seen. It refuses lower ones (C3).
     package internal(set) var promised: Epoch
-    /// The configuration of `promised`, once known; the one before it until then.
+    /// The configuration of `promised`, or the previous one until that is known.
     package internal(set) var configuration: SetConfiguration?
-    /// The latest epoch starts, ascending; on the disk or on their way there.
+    /// The latest epoch starts, ascending, including those that are not durable yet.
     var starts: [EpochStart]
     /// The highest epoch whose start is durable here.
     package internal(set) var adopted: Epoch
-    /// The last record it appended.
+    /// The last appended record.
     package internal(set) var prepared: RecordNumber
     /// The last record that is durable here.
     package internal(set) var durable: RecordNumber
-    /// The last record it knows to be committed.
+    /// The last record known to be committed.
     package internal(set) var committed: RecordNumber
-    /// What the primary said is committed, maybe beyond what is durable here.
+    /// The last commit that the primary announced. It may exceed `durable`.
     var announced = RecordNumber.none
-    /// As the primary, it starts no epoch unless a member has this record (C30).
+    /// A primary starts no epoch unless a member has this record (C30).
     private(set) var required = RecordNumber.none
-    /// What the disk can take: told to the primary (C20). Set by the host.
+    /// The fill of this disk, which the host sets and acknowledgements report (C20).
     package var diskFill = DiskFill.roomy
-    /// The primary is not told of it again before.
+    /// The earliest time of the next extra report of the fill.
     var tellFillAt = Instant.zero
-    /// How long this disk takes for the records that it numbers as the primary.
+    /// The latency of this disk while it is the primary.
     var ownDelay = AnswerDelay()
 
-    /// Appends in the order of the log: those with a place, then those still without.
+    /// The pending appends in log order. The last `unplaced` of them have no position yet.
     var appended = Deque<Append>()
     var unplaced = 0
 
     var peers: [ReplicaProgress] = []
     var window = RecordWindow()
-    /// Records from the disk that members lack.
+    /// Records that were loaded for peers, or fetched out of order during the catch-up.
     var loaded: [RecordNumber: Record] = [:]
-    /// Drops that a learner lacks, ascending; the disk may forget them before it comes that far.
+    /// The drop records that a learner lacks, ascending. The disk may forget them too early.
     var drops: [Record] = []
-    /// Numbers whose load is under way, ascending.
+    /// The records that are being loaded.
     var loading: [RecordNumber] = []
-    /// Peers that wait for a load.
     var fetchers: [Fetcher] = []
     var repairs: [Repair] = []
-    /// Repairs up to this one had their turn, and those after it have it now.
+    /// The current batch of repairs begins after this record.
     var passed = RecordNumber.none
-    /// What it granted to primaries, and until when (C11).
     var readLeases: [OpenReadLease] = []
-    /// It does not serve as the primary before: an older one's lease may last so long (C11).
+    /// A new primary must not serve before this time, when older leases have expired (C11).
     var servesFrom = Instant.zero
-    /// Until then the primary keeps its lease up.
+    /// The primary renews its read lease until this time.
     var leaseWanted = Instant.zero
     var leaseDue = Instant.zero
-    /// When a question without an answer is asked again.
+    /// The time at which an unanswered query or fetch is repeated.
     var retryAt = Instant.zero
     /// The last number asked for while catching up.
     var requested = RecordNumber.none
-    /// The question about its state that waits for the disk.
+    /// The query whose answer waits for pending appends.
     var question: Question?
-    /// The last gap it told the primary about, and when.
     var complained: Complaint?
 
     var now = Instant.zero
     var effects: [ReplicaEffect] = []
 
-    /// A replica at the start of its process; it acts in no epoch until `configure` or a query
-    /// brings a new one (C10).
+    /// Creates a replica at startup. It is passive until `configure` or a query brings a new epoch
+    /// (C10).
     package init(
         set: SetID, disk: DiskID, incarnation: Incarnation, restored: RestoredReplica,
         now: Instant = .zero, isBackfillScheduled: Bool = false
@@ -171,7 +166,7 @@ package struct SetReplica: Hashable, Sendable {
         durable = restored.prepared
         committed = restored.committed
         repairs = restored.damaged.map { Repair(number: $0) }
-        // It counts as having granted at its start what it may have forgotten (C11).
+        // Leases are not persistent, so assume that each past primary holds a fresh one (C11).
         for start in starts { grantReadLease(start.configuration.primary, from: now) }
     }
 
@@ -179,51 +174,51 @@ package struct SetReplica: Hashable, Sendable {
     package var members: [DiskID] {
         starts.last { $0.configuration.epoch == adopted }?.configuration.members ?? []
     }
-    /// It is the primary of an epoch in force and has reconciled.
+    /// Whether this replica is the current primary and has reconciled.
     package var isServing: Bool { phase == .serving }
-    /// It is, or is becoming, the primary of the epoch it promised.
+    /// Whether this replica is the primary of the promised epoch, even if it does not serve yet.
     package var isPrimary: Bool {
         configuration?.primary == disk && configuration?.epoch == promised
     }
-    /// Another member is, or is becoming, the primary of the epoch it promised.
+    /// Whether another disk is the primary of the promised epoch.
     package var isBackup: Bool {
         configuration?.primary != disk && configuration?.epoch == promised
     }
     /// An operator has given up the set's data (C29).
     package var isLost: Bool { configuration?.isLost == true }
-    /// Records are damaged here; such a member is never made primary.
+    /// Whether this replica has damaged records. Such a member is never made primary.
     package var hasRot: Bool { !repairs.isEmpty }
-    /// It is a member that has yet to receive the records from before its epoch.
+    /// Whether this member still lacks records from before its epoch.
     package var isCatchingUp: Bool {
         guard let start = starts.last else { return false }
         return durable < start.keepThrough && start.configuration.members.contains(disk)
     }
-    /// Something it appended is not durable yet.
+    /// Whether an append is not durable yet.
     package var isAppending: Bool { !appended.isEmpty }
     /// The host has not answered every `load` yet.
     package var isLoading: Bool { !loading.isEmpty }
-    /// What the other members' disks can take, as the primary heard: the worst of it (C20).
+    /// The worst fill that a peer has reported (C20).
     package var othersFill: DiskFill { peers.reduce(.roomy) { max($0, $1.fill) } }
     var isLearner: Bool { isBackup && configuration?.members.contains(disk) == false }
-    /// Whether everyone whose disk was full said so lately.
+    /// Whether every report of a full disk is recent.
     package func isFillFresh(now: Instant) -> Bool {
         peers.allSatisfy { $0.fill == .roomy || now - $0.fillAt < Limits.memberSilence }
     }
-    /// A write can be numbered now; otherwise it waits at the host.
+    /// Whether a write can be numbered now. Otherwise the host queues it.
     package var takesWrites: Bool {
         isServing && hasEnoughMembers && window.count < Limits.preparedRecords
             && window.bytes < Limits.preparedBytes && !awaitsLearner
     }
-    /// With fewer members nothing is numbered, and nothing is acknowledged (C5).
+    /// With too few members, the primary neither numbers nor acknowledges writes (C5).
     package var hasEnoughMembers: Bool {
         configuration?.acceptsWrites ?? false
     }
-    /// The last number that writes in flight have, for a write that was sent again (C15).
+    /// The record number of a resent write whose original is still uncommitted (C15).
     package func number(of session: SessionID, _ sequence: RequestNumber) -> RecordNumber? {
         window.number(of: session, sequence)
     }
 
-    /// Takes one event and says what is to be done.
+    /// Handles one event, and returns the actions for the host.
     package mutating func step(_ event: ReplicaEvent, now: Instant) -> [ReplicaEffect] {
         self.now = now
         switch event {
@@ -254,7 +249,7 @@ package struct SetReplica: Hashable, Sendable {
         if epoch == adopted, number <= prepared { committed = max(committed, number) }
     }
 
-    /// The host tells where it put the next append of the effects, one call for each.
+    /// Sets the log position of the next append. The host calls it once for each append effect.
     package mutating func placed(at place: LogNumber) {
         precondition(unplaced > 0, "a place without an append")
         appended[appended.count - unplaced].place = place
@@ -284,7 +279,7 @@ package struct SetReplica: Hashable, Sendable {
         }
     }
 
-    /// Another replica is primary now: whoever waits here sends the write again there.
+    /// Gives up the primary role. Waiting clients must resend their writes to the new primary.
     mutating func resign() {
         peers = []
         drops = []
@@ -294,7 +289,7 @@ package struct SetReplica: Hashable, Sendable {
         fetchers = []
     }
 
-    /// A higher epoch is in force somewhere; its configuration will come from the masters.
+    /// Notes that a higher epoch exists. Its configuration will come from the masters.
     mutating func promise(_ epoch: Epoch) {
         guard epoch > promised else { return }
         promised = epoch
@@ -311,7 +306,7 @@ package struct SetReplica: Hashable, Sendable {
         effects.append(.append(record))
     }
 
-    /// Writes an epoch start; what it kills is gone from here on (C6).
+    /// Appends an epoch start, and discards the records that it truncates (C6).
     mutating func appendStart(_ start: EpochStart) {
         precondition(start.configuration.epoch > starts.last?.configuration.epoch ?? .none)
         starts.append(start)
@@ -330,7 +325,7 @@ package struct SetReplica: Hashable, Sendable {
         precondition(last >= committed, "a committed record would be cut off")
         prepared = last
         durable = min(durable, last)
-        // What is still on its way counts up to the cut only.
+        // Pending appends must not raise `durable` beyond the truncation.
         for index in 0..<appended.count {
             if case .record(let number) = appended[index].what, number > last {
                 appended[index].what = .record(last)
@@ -366,7 +361,7 @@ package struct SetReplica: Hashable, Sendable {
         }
     }
 
-    /// The records that are alive, as far as the known epoch starts tell.
+    /// Whether the record survives all known epoch starts.
     func isAlive(_ record: Record) -> Bool {
         !starts.contains { $0.kills(record.epoch, record.number) }
     }
@@ -412,7 +407,7 @@ package struct SetReplica: Hashable, Sendable {
         case .fetched(let number, let result): takeFetched(number, result, from: sender)
         case .lease(let sent): giveLease(sent, to: sender)
         case .granted(let sent): takeLease(sent, from: sender)
-        // The host's.
+        // A query and `stale` are handled above, and the host handles the others.
         case .query, .stale, .compare, .compared, .copy, .copied, .distrust: break
         }
     }

@@ -1,13 +1,12 @@
-// Time in a `SetReplica`, seen from outside: a small-scope exploration merges the states that
-// differ only in when something is due.
+// Normalizes the timers of a `SetReplica`, so that the model checker can merge states that differ
+// only in their deadlines.
 
 import Base
 
 extension SetReplica {
-    /// Moves it to the origin of time, where all that it means to send again is due with the next
-    /// event, beacons above all. A member that owes an answer counts as silent once
-    /// `Limits.memberSilence` is over. Nobody counts as slow. With `leases`, what it was granted,
-    /// granted and waits for is over as well (C11).
+    /// Resets the clock to zero, and makes all retries and beacons due at the next event. A member
+    /// that owes an answer becomes silent after `Limits.memberSilence`. No member is slow. With
+    /// `leases`, all read leases and the wait for older ones also expire (C11).
     package mutating func forgetTimes(leases: Bool) {
         now = .zero
         retryAt = .zero
@@ -25,7 +24,7 @@ extension SetReplica {
             peers[index].heard = .zero
             peers[index].delay = AnswerDelay()
             peers[index].pace.forgetTimes()
-            // It only says when the next beacon is due.
+            // `told` affects only the time of the next beacon.
             peers[index].told = .none
             if leases { peers[index].leaseUntil = .zero }
             peers[index].state?.readLeases.removeAll()

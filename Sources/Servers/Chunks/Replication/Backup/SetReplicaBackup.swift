@@ -1,5 +1,4 @@
-// The other parts of `SetReplica`: what a backup does, repairs, and reads at a member that is not
-// the serving primary.
+// The backup role of `SetReplica`, the repair of damaged records, and reads at any member.
 
 package import Base
 import DequeModule
@@ -7,7 +6,7 @@ import DequeModule
 extension SetReplica {
     // MARK: a backup
 
-    /// The primary of the promised epoch wants to know what is here.
+    /// Handles the query in which the primary of the promised epoch asks for this replica's state.
     mutating func answerQuery(
         _ message: ReplicationMessage, _ run: Incarnation, _ after: Epoch
     ) {
@@ -18,8 +17,8 @@ extension SetReplica {
         answerQuestion()
     }
 
-    /// Answers once all that was appended is durable: what the answer leaves out must not become
-    /// durable, and be read here, after it.
+    /// Answers the query once all appends are durable. Otherwise a record that the answer omits
+    /// could become durable and readable here afterwards.
     mutating func answerQuestion() {
         guard let asked = question, appended.isEmpty, phase == .joining else { return }
         question = nil
@@ -40,7 +39,7 @@ extension SetReplica {
         case .following: acknowledge()
         case .joining:
             if adopted == epoch { return follow() }
-            // Its start may be on its way to the disk already.
+            // The epoch start may already be appended, but not yet durable.
             guard starts.last?.configuration.epoch ?? .none < epoch else { return }
             configuration = start.configuration
             phase = .joining
@@ -56,7 +55,8 @@ extension SetReplica {
         }
     }
 
-    /// A set that has resumed from outdated disks lacks records that a former member has committed.
+    /// The first of these epoch starts that would truncate records committed here. One exists only
+    /// if the set has resumed from outdated disks.
     private func firstCutOfCommitted(in later: [EpochStart]) -> EpochStart? {
         let known = max(starts.last?.configuration.epoch ?? .none, recordEpoch)
         return later.first {
@@ -84,8 +84,8 @@ extension SetReplica {
         send(.acknowledge(durable: durable, committed: committed, fill: diskFill), to: primary)
     }
 
-    /// The host has no space for data, and blocks of this set that want folding: their primary
-    /// hears of it, though nothing else is to be said.
+    /// Sends an extra acknowledgement to report that this disk is full. The primary must know that
+    /// to compact the set's blocks.
     mutating func tellFill() {
         guard phase == .following, tellFillAt <= now else { return }
         tellFillAt = now + Limits.replicaRetry
@@ -117,7 +117,7 @@ extension SetReplica {
         acknowledge()
     }
 
-    /// Something was lost on the way; one complaint in a while is enough.
+    /// Reports a gap to the primary. Reports of the same gap are rate limited.
     private mutating func complain() {
         if let last = complained, last.after == prepared, now - last.at < Limits.commitBeacon {
             return
@@ -146,7 +146,7 @@ extension SetReplica {
         loading.removeAll { $0 == number }
         var result = result
         if case .record(let record) = result, record.number != number || !isAlive(record) {
-            // It was loaded before the log was cut; its number may have another record now.
+            // The log was truncated during the load, so the number may name another record.
             result = .unavailable
         }
         for fetcher in fetchers where fetcher.number == number {
@@ -161,7 +161,7 @@ extension SetReplica {
         pumpLoaded()
     }
 
-    /// A record is there: it ends its repair, and who lacks it gets it.
+    /// Completes the repair of an available record, and sends it to the peers that lack it.
     private mutating func restore(_ record: Record) {
         if let index = repairs.firstIndex(where: { $0.number == record.number }) {
             repairs.remove(at: index)
@@ -192,7 +192,7 @@ extension SetReplica {
             restore(record)
         case .superseded: restore(placeholder(number))
         case .unavailable:
-            // What is not committed may still be on its way there.
+            // An uncommitted record may still be in transit to that member.
             guard number <= committed, !repairs[index].refusals.contains(sender) else { return }
             repairs[index].refusals.append(sender)
         }
@@ -217,10 +217,10 @@ extension SetReplica {
     /// The other members of the last known configuration.
     private var others: [DiskID] { configuration?.members.filter { $0 != disk } ?? [] }
 
-    /// It gives up what no member has (decision 0020).
+    /// Whether this primary may abandon records that no member has (decision 0020).
     private var acceptsLoss: Bool { phase == .serving && configuration?.acceptsLoss == true }
 
-    /// What is committed, could not be read again a while later, and is refused by all others.
+    /// Abandons each committed record that a repeated read and all other members failed to supply.
     private mutating func giveUp() {
         let others = others
         let gone = inTurn.filter { repair in
@@ -234,13 +234,13 @@ extension SetReplica {
         }
     }
 
-    /// The repairs that are tried now.
+    /// The current batch of repairs.
     private var inTurn: ArraySlice<Repair> {
         let first = repairs.firstIndex { $0.number > passed } ?? 0
         return repairs[first...].prefix(Limits.recordLoads)
     }
 
-    /// What nobody could give waits while others have their turn.
+    /// Moves to the next batch once each repair of this batch has failed `patience` times.
     private mutating func passRepairs(_ patience: Int) {
         let inTurn = inTurn
         guard inTurn.count < repairs.count, let last = inTurn.last,
@@ -265,7 +265,7 @@ extension SetReplica {
                 restore(record)
                 continue
             }
-            // It may have been overwritten here, or be readable again.
+            // The record may have been superseded here, or may be readable again.
             load(repair.number)
             if !others.isEmpty {
                 send(.fetch(repair.number), to: others[repair.attempts % others.count])
@@ -275,9 +275,9 @@ extension SetReplica {
 
     // MARK: reads at a member
 
-    /// Whether this copy has all that is committed up to a number, so that a read of who knows no
-    /// higher one may be answered from it, whatever its role. What was replaced later may have
-    /// come here as a mere placeholder, until everything through the last start is committed.
+    /// Whether this replica, in any role, may answer a reader that knows of commits up to `number`.
+    /// It must also have committed all that the last epoch start keeps. Until then, it may have the
+    /// placeholder of a superseded record without the record that superseded it.
     package func mayServeReads(from number: RecordNumber) -> Bool {
         guard let start = starts.last, start.configuration.epoch <= adopted else { return false }
         return committed >= max(number, start.keepThrough)
@@ -290,7 +290,7 @@ extension SetReplica {
         if !repairs.isEmpty { tickRepairs() }
     }
 
-    /// When it wants to be stepped although nothing happens; nil while it is quiet.
+    /// The time of the next `tick` that the replica needs; nil while it is idle.
     package var deadline: Instant? {
         var first: Instant?
         func consider(_ instant: Instant) { first = min(first ?? instant, instant) }

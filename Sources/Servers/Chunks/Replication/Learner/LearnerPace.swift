@@ -19,7 +19,7 @@
 package import Base
 import DequeModule
 
-/// What was sent to a member and not acknowledged, in the order of the numbers.
+/// The records that were sent to a peer and are not acknowledged, in ascending order.
 struct SentRecords: Hashable, Sendable {
     private struct Sent: Hashable, Sendable {
         var number: RecordNumber
@@ -28,7 +28,7 @@ struct SentRecords: Hashable, Sendable {
     private var records = Deque<Sent>()
     private(set) var bytes = 0
 
-    /// What a record costs on its way and on the disk, if it brings nothing.
+    /// The network and disk bytes of a record without a payload.
     private static let overhead = 256
     static func bytes(of record: Record) -> Int { record.payload.count + overhead }
 
@@ -37,7 +37,7 @@ struct SentRecords: Hashable, Sendable {
         records.append(sent)
         bytes += sent.bytes
     }
-    /// They are stored; says how many bytes that were.
+    /// Removes acknowledged records, and returns their bytes.
     mutating func removeThrough(_ number: RecordNumber) -> Int {
         let before = bytes
         while let first = records.first, first.number <= number {
@@ -45,7 +45,7 @@ struct SentRecords: Hashable, Sendable {
         }
         return before - bytes
     }
-    /// They were lost, and are sent again.
+    /// Removes records that were lost and will be resent.
     mutating func removeAbove(_ number: RecordNumber) {
         while let last = records.last, last.number > number {
             bytes -= records.removeLast().bytes
@@ -53,14 +53,13 @@ struct SentRecords: Hashable, Sendable {
     }
 }
 
-/// See the head of this file.
 struct LearnerPace: Hashable, Sendable {
     private static let first = 1 << 20
-    /// A part of `Limits.prepareCredit`, which writers need too.
+    /// Only a part of `Limits.prepareCredit`, because client writes share that credit.
     static let most = 4 << 20
-    /// After it, twice as much may be under way.
+    /// The minimum window doubles after this time.
     private static let step = Interval.seconds(10)
-    /// Bytes that writes may be ahead of their part, or behind it: what it stores at a time.
+    /// The most bytes by which writes may exceed or trail their share; a learner stores in bursts.
     private static let burst = most / 2
     private static let largestWindow = 12 << 20
     /// Client reads may queue behind one batch.
@@ -76,13 +75,13 @@ struct LearnerPace: Hashable, Sendable {
         var since: Instant
     }
 
-    /// When the masters ordered it.
+    /// The start of the backfill.
     private(set) var since = Instant.zero
-    /// Bytes that were stored since then.
+    /// The bytes that the learner has stored since the start.
     private(set) var stored = 0
-    /// When the last of them were.
+    /// The time of the learner's last progress.
     private var storedAt = Instant.zero
-    /// Bytes that may be written to the set before more are stored; nil: any number.
+    /// The bytes that clients may write before the learner must store more; nil: unlimited.
     private var share: Int?
     /// The window that the measured delay allows.
     private var measured = 0
@@ -96,7 +95,7 @@ struct LearnerPace: Hashable, Sendable {
         storedAt = since
     }
 
-    /// Bytes that may be on their way.
+    /// The bytes that may be in flight to the learner.
     func window(isUrgent: Bool, now: Instant) -> Int {
         let steps = min(2, (now - since).nanoseconds / Self.step.nanoseconds)
         return max(measured, share == nil && !isUrgent ? Self.first << Int(steps) : Self.most)
@@ -126,7 +125,7 @@ struct LearnerPace: Hashable, Sendable {
         storedAt = now
         share = share.map { min($0 + bytes / 2, Self.burst) }
     }
-    /// Slows the writers down once it has taken long, or has come near.
+    /// Starts to throttle client writes when the backfill is old or nearly complete.
     mutating func slowWriters(isNear: Bool, now: Instant) {
         if share == nil, isNear || now - since >= Self.step * 2 { share = Self.burst }
     }
@@ -145,7 +144,7 @@ struct LearnerPace: Hashable, Sendable {
 }
 
 extension SetReplica {
-    /// Bytes that may be on their way to a member. A member gets what writers wait for besides.
+    /// The window of a peer in bytes. A voter receives uncommitted records even beyond it.
     func mostUnderWay(to peer: ReplicaProgress) -> Int {
         peer.isVoter ? LearnerPace.most : peer.pace.window(isUrgent: isEndangered, now: now)
     }
@@ -169,7 +168,7 @@ extension SetReplica {
         loadAhead(peer.sent.next, peer.pace.batch(window: mostUnderWay(to: peer)))
     }
 
-    /// A learner has stored so many bytes more.
+    /// Updates the pace after the learner has acknowledged `stored` more bytes.
     mutating func followLearner(_ index: Int, _ stored: Int) {
         let (acknowledged, isUrgent) = (peers[index].acknowledged, isEndangered)
         peers[index].pace.store(stored, now: now)
@@ -181,7 +180,7 @@ extension SetReplica {
         peers[index].pace.slowWriters(isNear: lacks <= Limits.preparedRecords, now: now)
     }
 
-    /// A learner lacks this record, which was just numbered.
+    /// Charges a new record to the writers' share, and keeps it for the learner if it is a drop.
     mutating func noteForLearner(_ record: Record) {
         guard let index = peers.firstIndex(where: \.isLearner) else { return }
         peers[index].pace.write(SentRecords.bytes(of: record))
@@ -189,7 +188,7 @@ extension SetReplica {
     }
     func drop(_ number: RecordNumber) -> Record? { drops.first { $0.number == number } }
 
-    /// The writers have had their part.
+    /// Whether client writes have used up their share and must wait for the learner.
     var awaitsLearner: Bool {
         peers.contains { !$0.isVoter && $0.pace.awaitsStore(now: now) }
     }

@@ -1,14 +1,14 @@
-// The other parts of `SetReplica`: learners (C9) and leases (C11).
+// Learners (C9) and read leases (C11) of `SetReplica`.
 //
-// A learner is filled under the primary's present epoch:
+// A learner is backfilled in the primary's current epoch:
 //
-//   fill        by order of the masters; the disk is asked what it has
-//   continued   its last epoch start is in the primary's history: it gets what it lacks
-//   over        otherwise it starts from nothing; what it gets carries the present epoch
-//   counted     it is near the end of the log: from now on every write waits for it too
-//   ready       it has all that was in the log when it began to count; the masters may make it a
-//               member, with the next epoch. It counts until then, as nobody can say whether the
-//               masters' decision is on its way.
+//   fill        On the masters' order, the primary queries the learner's state.
+//   continued   If the learner's last epoch start is in the primary's history, it receives only
+//               the records that it lacks.
+//   over        Otherwise it starts over, and receives all records under the current epoch.
+//   counted     The learner is near the end of the log, and every write also waits for it.
+//   ready       The learner has all records from before it was counted. The masters may make it a
+//               member in the next epoch. It stays counted, as that decision may be in transit.
 
 package import Base
 import DequeModule
@@ -39,10 +39,10 @@ extension SetReplica {
         peers[index].beaconAt = nextRetry(to: peers[index])
     }
 
-    /// It did not say what it has, or is silent since: its process may be a new one.
+    /// Whether a learner has not answered the query or is silent. Its process may have restarted.
     func isLost(_ peer: ReplicaProgress) -> Bool { peer.state == nil || isSilent(peer) }
 
-    /// It owes an answer, and several beacons brought none (C7).
+    /// Whether the peer owes an answer and has ignored several beacons (C7).
     private func isSilent(_ peer: ReplicaProgress) -> Bool {
         let owes: Bool
         switch phase {
@@ -63,12 +63,13 @@ extension SetReplica {
         sendBegin(index)
     }
 
-    /// Whether a learner's log is the start of this one, but for what later starts kill. A copy
-    /// that started over vouches only for what came after. One that is far behind starts over:
-    /// the trims and drops that it lacks may be known here only by what they left.
+    /// Whether a learner's log is a prefix of this log, apart from records that later epochs
+    /// truncate. If this replica has started over, it can verify only the history since then. A
+    /// learner that is far behind must start over, because this replica may have only the effects
+    /// of the trims and drops that the learner lacks.
     func isContinuous(_ state: ReplicaState) -> Bool {
         guard let last = starts.last else { return false }
-        // It began in this very epoch: over or not, that is decided.
+        // The learner has adopted this epoch, so the choice was already made.
         if state.adopted == last.configuration.epoch { return true }
         if committed.rawValue > state.durable.rawValue + UInt64(Limits.preparedRecords) {
             return false
@@ -99,7 +100,7 @@ extension SetReplica {
             milliseconds: UInt64((now - peer.pace.since).nanoseconds / 1_000_000))
     }
 
-    /// Members that owe this primary an answer for too long (C7).
+    /// The members whose answer to this primary is overdue (C7).
     package var silent: [DiskID] {
         var disks: [DiskID] = []
         for index in peers.indices where isPrimary && peers[index].isVoter && isSilent(peers[index])
@@ -111,7 +112,8 @@ extension SetReplica {
 
     // MARK: a learner
 
-    /// It answers only with what is on its disk, so it may go on in the epoch of an earlier run.
+    /// Lets a learner rejoin its epoch. A learner reports only durable state, so it may continue in
+    /// an epoch from before its restart.
     mutating func resumeLearning() {
         guard phase == .waiting || phase == .following, isLearner else { return }
         phase = .joining
@@ -123,8 +125,8 @@ extension SetReplica {
         acknowledge()
     }
 
-    /// The set lives elsewhere: this copy is emptied by a start of that epoch (C14). Should it
-    /// become a learner again it starts over, or goes on from nothing in that very epoch.
+    /// Empties a stray replica by logging a start of the epoch that excludes it (C14). If the disk
+    /// becomes a learner later, it starts over or continues from the empty log of that epoch.
     mutating func discard(_ next: SetConfiguration) {
         guard next.set == set, !next.members.contains(disk), !isAppending,
             next.epoch > promised || next.epoch == promised && phase == .waiting,
@@ -138,7 +140,7 @@ extension SetReplica {
         appendStart(EpochStart(configuration: next, keepThrough: .none, startsOver: true))
     }
 
-    /// This copy starts from nothing (C9).
+    /// Resets the log to empty (C9).
     mutating func startOver() {
         starts.removeFirst(starts.count - 1)
         prepared = .none
@@ -151,8 +153,8 @@ extension SetReplica {
         }
     }
 
-    /// A record of another copy as this one may have it: a copy that started over has all that it
-    /// kept under the epoch in which it did.
+    /// Adapts a record of another replica for this log; nil if an epoch has truncated it. A replica
+    /// that started over stores all older records under the epoch in which it did so.
     func adapted(_ record: Record) -> Record? {
         var record = record
         if let over = starts.last(where: \.startsOver)?.configuration.epoch, record.epoch < over {
@@ -163,9 +165,9 @@ extension SetReplica {
 
     // MARK: leases
 
-    /// The primary may answer reads: all others granted it the time (C11). To be asked again
-    /// after the data was read. A counted learner must grant it too: it may already be a member of
-    /// an epoch that this primary has not heard of, and the only member of the epoch after that.
+    /// Whether every backup has granted this primary a valid read lease (C11). Check it again after
+    /// reading the data. A counted learner must grant the lease too: it may already be a member of
+    /// an epoch unknown to this primary, and the only member of the epoch after that.
     package func hasLease(now: Instant) -> Bool {
         guard isServing else { return false }
         return peers.allSatisfy { !$0.isVoter || now < $0.leaseUntil }
@@ -175,12 +177,12 @@ extension SetReplica {
         guard isServing else { return }
         keepLeaseWanted(now: now)
     }
-    /// A read was answered: the lease is worth keeping up. The timer runs already.
+    /// Keeps the lease renewed after a read was answered. The renewal timer is already running.
     package mutating func keepLeaseWanted(now: Instant) { leaseWanted = now + Limits.leaseIdle }
 
     var keepsLease: Bool { phase == .serving && leaseWanted > now && !peers.isEmpty }
 
-    /// Asks in time, and not at all while nobody reads.
+    /// Renews the lease before it expires, but only while clients read.
     mutating func keepLease() {
         guard keepsLease, leaseDue <= now else { return }
         leaseDue = now.next(multipleOf: Limits.leaseBeacon)
@@ -204,15 +206,16 @@ extension SetReplica {
         readLeases.append(OpenReadLease(primary: primary, until: now + Limits.leaseWait))
     }
 
-    /// What it granted and still holds; an older primary that is gone longer cannot answer.
+    /// The unexpired leases that this replica granted, limited to those of the latest primaries. A
+    /// primary that was replaced before them cannot answer reads.
     var remainingLeases: [ReadLease] {
         readLeases.filter { $0.until > now }.suffix(Limits.members).map {
             ReadLease(primary: $0.primary, remaining: $0.until - now)
         }
     }
 
-    /// Waits for the leases of older primaries; a member of the new epoch has given its own up
-    /// when it answered the query.
+    /// Delays serving until the leases of older primaries have expired. A member of the new epoch
+    /// has already released its lease by answering the query.
     mutating func waitOut(_ readLeases: [ReadLease]) {
         guard let configuration else { return }
         for readLease in readLeases where !configuration.members.contains(readLease.primary) {

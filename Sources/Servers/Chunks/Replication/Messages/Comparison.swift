@@ -1,26 +1,24 @@
-// The messages by which a primary compares the copies of its set (C18).
+// The messages with which a primary compares the replicas of its set (C18).
 
 package import Base
 
-/// Blocks of a chunk whose content is asked for, as of one record.
+/// A request for the content of some blocks of a chunk, as of one record.
 package struct CompareRequest: Hashable, Sendable {
-    /// Blocks of one request.
+    /// The most blocks in one request.
     package static let blocks = 16
     package var chunk: ChunkID
     package var first: UInt16
     /// 1 to `blocks`.
     package var count: UInt8
-    /// Everything up to this record takes part, and nothing after it.
+    /// The comparison includes exactly the records up to this one.
     package var number: RecordNumber
 
-    /// All fields at once.
     package init(chunk: ChunkID, first: UInt16, count: UInt8, number: RecordNumber) {
         self.chunk = chunk
         self.first = first
         self.count = count
         self.number = number
     }
-    /// The blocks.
     package var range: Range<Int> { Int(first)..<Int(first) + Int(count) }
 
     func encode(into writer: inout ByteWriter) { writer.put(chunk, first, count, number) }
@@ -34,14 +32,13 @@ package struct CompareRequest: Hashable, Sendable {
     }
 }
 
-/// What a copy holds of a block.
+/// A summary of one block on one replica.
 package struct BlockDigest: Hashable, Listed {
     /// CRC32C of the 64 KiB of content; zeros where nothing was written.
     package var content: Checksum
-    /// The last record that it is made of.
+    /// The newest record that contributes to the block.
     package var newest: RecordNumber
 
-    /// Both fields at once.
     package init(content: Checksum, newest: RecordNumber) {
         self.content = content
         self.newest = newest
@@ -53,13 +50,12 @@ package struct BlockDigest: Hashable, Listed {
 /// The answer to a `CompareRequest`.
 package struct CompareAnswer: Hashable, Sendable {
     package var request: CompareRequest
-    /// Blocks of the whole chunk there.
+    /// The length of the whole chunk on the replica, in blocks.
     package var blocks: UInt16
-    /// Of each block asked for; nil: it is damaged, or changed under the read. Empty: the copy
-    /// is beyond that record.
+    /// One digest for each requested block; nil if the block is damaged or changed during the read.
+    /// The list is empty if the replica is past the requested record.
     package var digests: [BlockDigest?]
 
-    /// All fields at once.
     package init(request: CompareRequest, blocks: UInt16, digests: [BlockDigest?]) {
         self.request = request
         self.blocks = blocks

@@ -1,4 +1,4 @@
-// What the replicas of one set tell each other. The host wraps the coded message in a frame.
+// The messages between the replicas of one set. The host wraps each encoded message in a frame.
 //
 //   primary                                   backup
 //     query (configuration)            ──►      promises the epoch
@@ -14,7 +14,7 @@
 //   compare (blocks, number)         ──►      compared (digests)         (C18, between the hosts)
 //   copy (block)                     ──►      copied (content)
 //
-// A learner gets the same as a backup (C9); it is none of the configuration's members.
+// A learner receives the same messages as a backup, but is not a member of the configuration (C9).
 //
 // Invariants:
 //  1. An acknowledgement names only what is durable at its sender (S2).
@@ -26,7 +26,7 @@ package struct ReplicationMessage: Hashable, Sendable {
     package var set: SetID
     package var sender: DiskID
     package var receiver: DiskID
-    /// The epoch in which the sender speaks.
+    /// The sender's promised epoch.
     package var epoch: Epoch
     package var body: ReplicationBody
 
@@ -42,48 +42,46 @@ package struct ReplicationMessage: Hashable, Sendable {
 }
 
 package enum ReplicationBody: Hashable, Sendable {
-    /// The primary of a new epoch asks what the member has. `incarnation` is the primary's, so
-    /// that no answer to an earlier run counts (C10); `after` is its own last epoch start.
+    /// The primary of a new epoch requests a member's state. `incarnation` is the primary's, so
+    /// that it can ignore answers to an earlier run (C10). `after` is its last epoch start.
     case query(SetConfiguration, incarnation: Incarnation, after: Epoch)
     /// The answer: from now on the sender refuses lower epochs (C3).
     case state(ReplicaState, incarnation: Incarnation)
     /// The epoch begins; `missed` are starts before it that the receiver may lack, in order.
     case begin(EpochStart, missed: [EpochStart])
-    /// The sender has everything up to `durable` on its disk, and knows that `committed` is
-    /// committed, and what its disk can take (C20).
+    /// The sender's last durable record, the last commit that it knows, and its disk's fill (C20).
     case acknowledge(durable: RecordNumber, committed: RecordNumber, fill: DiskFill)
-    /// Records with consecutive numbers, new or sent again with their own epoch (C4, C8): 1 to
-    /// `ReplicationMessage.records`, with at most `Limits.frameData` stored bytes if several.
+    /// Consecutive records; a resent one keeps its original epoch (C4, C8). A message has 1 to
+    /// `ReplicationMessage.records`. Several records have at most `Limits.frameData` stored bytes.
     case prepare(committed: RecordNumber, [Record])
-    /// What is committed, and the last record that was sent to the receiver.
+    /// The last committed record, and the last record that was sent to the receiver.
     case beacon(committed: RecordNumber, sent: RecordNumber)
-    /// A record was lost on the way: send everything after this again.
+    /// A record was lost in transit. The primary must resend all records after this one.
     case missing(after: RecordNumber)
-    /// The receiver's epoch is over; `epoch` of the message is the one in force (C3).
+    /// The receiver's epoch is outdated. The message's `epoch` is the current one (C3).
     case stale
-    /// Asks for the live record of a number.
+    /// Requests the record with this number.
     case fetch(RecordNumber)
     case fetched(RecordNumber, LoadResult)
-    /// Asks for a lease from this moment of the sender's clock on (C11).
+    /// Requests a read lease that starts at this time of the sender's clock (C11).
     case lease(Instant)
     /// Grants the read lease. For `Limits.leaseWait`, the sender does not help replace the primary.
     case granted(Instant)
-    /// The primary wants to know what the member has (C18). The host answers.
+    /// The primary requests the digests of some blocks (C18). The member's host answers.
     case compare(CompareRequest)
     case compared(CompareAnswer)
-    /// The primary's copy of one block is wrong: it wants the member's content (C18).
+    /// The primary requests the member's content of a block, because its own is wrong (C18).
     case copy(CompareRequest)
-    /// The whole block, as it is there now.
+    /// The member's current content of the whole block.
     case copied(CompareRequest, Extent)
-    /// Most members lack this block, whose last record is the request's number. The receiver
-    /// gives its records up. Sent only in a cell with volumes (V4).
+    /// Most members lack this block, so the receiver must mark its records as damaged. The
+    /// request's number is the block's last record. Sent only in a cell with volumes (V4).
     case distrust(CompareRequest)
 }
 
-/// What a member has promised to a primary: nobody takes its place before this is over (C11).
+/// A member's promise not to help replace a primary until the lease expires (C11).
 package struct ReadLease: Hashable, Sendable {
     package var primary: DiskID
-    /// How long it still holds.
     package var remaining: Interval
 
     package init(primary: DiskID, remaining: Interval) {
@@ -92,17 +90,17 @@ package struct ReadLease: Hashable, Sendable {
     }
 }
 
-/// What a member tells the primary of a new epoch.
+/// A member's answer to the query of a new primary.
 package struct ReplicaState: Hashable, Sendable {
-    /// The last epoch whose start is on its disk.
+    /// The last epoch whose start is durable on the member.
     package var adopted: Epoch
-    /// The last record that is on its disk and alive.
+    /// The last durable record that no epoch start has truncated.
     package var durable: RecordNumber
-    /// The last record that it knows to be committed.
+    /// The last record that the member knows to be committed.
     package var committed: RecordNumber
-    /// Its epoch starts after the one that the primary named, in order.
+    /// The member's epoch starts after the one in the query, in order.
     package var starts: [EpochStart]
-    /// What the start of `adopted` keeps; tells whether a learner's copy is of the same history.
+    /// The `keepThrough` of epoch `adopted`. It shows whether a learner has the same history.
     package var kept: RecordNumber
     /// At most `Limits.members`.
     package var readLeases: [ReadLease]
@@ -120,19 +118,19 @@ package struct ReplicaState: Hashable, Sendable {
     }
 }
 
-/// What became of a record that was looked for.
+/// The result of loading or fetching a record.
 package enum LoadResult: Hashable, Sendable {
     case record(Record)
-    /// Later committed records replaced all that it did, and its space is used again.
+    /// Later committed records have replaced all of its effects, and its space was reclaimed.
     case superseded
-    /// It is not here, or its bytes are damaged.
+    /// The record is missing or damaged.
     case unavailable
 }
 
 extension ReplicationMessage {
-    /// Epoch starts in one message: they fit the head of a frame.
+    /// The most epoch starts in one message. They must fit the head of a frame.
     package static let starts = 8_192
-    /// Records in one message.
+    /// The most records in one message.
     package static let records = 64
 
     /// The stored bytes that travel after the head.
@@ -199,7 +197,7 @@ extension ReplicationMessage {
         }
     }
 
-    /// Reads what `encode` wrote, with the stored bytes that came after it; nothing may be left.
+    /// Decodes the output of `encode` and the payload. Trailing bytes are an error.
     package init(head: [UInt8], payload: ArraySlice<UInt8>) throws(DecodeError) {
         var reader = ByteReader(head)
         var bytes = ByteReader(payload)
@@ -311,7 +309,7 @@ extension ReplicationBody {
         try reader.readList(bound: ReplicationMessage.starts, EpochStart.init(from:))
     }
 
-    /// Whether everything inside belongs to the set.
+    /// Whether all configurations and records in the message belong to the set.
     fileprivate func names(_ set: SetID) -> Bool {
         switch self {
         case .query(let configuration, _, _): configuration.set == set

@@ -1,36 +1,35 @@
-// How long a disk takes until it has what it was given: one record at a time is followed; when it
-// is there, and others are not, the last of them.
-// Invariant: a window counts as slow if any answer in it took too long, one that is still to come
-// included; a window without one ends the row of slow ones.
+// Measures how long a disk takes to make records durable. One record is timed at a time. When it is
+// durable, the timing continues with the newest outstanding record.
+// Invariant: a window is slow if any answer in it took too long, including an outstanding one. Any
+// other window resets the count of consecutive slow windows.
 
 package import Base
 
-/// See the head of this file.
 struct AnswerDelay: Hashable, Sendable {
     private struct Followed: Hashable, Sendable {
         var number: RecordNumber
         var since: Instant
     }
-    /// The record that is followed, and since when.
+    /// The record that is being timed.
     private var followed: Followed?
-    /// The last that it was given.
+    /// The newest record that was sent to the disk.
     private var last = RecordNumber.none
     private var slowest = Interval.zero
     private var windowEnd = Instant.zero
-    /// Slow windows in a row.
+    /// The number of consecutive slow windows.
     private(set) var slowWindows: UInt8 = 0
     private(set) var timeouts = MemberTimeouts()
 
     mutating func adopt(_ timeouts: MemberTimeouts) { self.timeouts = timeouts }
 
-    /// The disk was given a record.
+    /// Notes that a record was sent to the disk.
     mutating func began(_ number: RecordNumber, _ now: Instant) {
         turn(now)
         last = number
         if followed == nil { followed = Followed(number: number, since: now) }
     }
 
-    /// It has everything up to this record.
+    /// Notes that all records up to `number` are durable on the disk.
     mutating func answered(through number: RecordNumber, _ now: Instant) {
         guard let past = followed, past.number <= number else { return }
         slowest = max(slowest, now - past.since)
@@ -43,7 +42,7 @@ struct AnswerDelay: Hashable, Sendable {
         if let since = followed?.since { slowest = max(slowest, now - since) }
         // A window must be longer than a slow answer, or slow windows would not be consecutive.
         let length = max(Limits.slowWindow, timeouts.slowAnswer * 3 / 2)
-        // A process that slept does not know what happened meanwhile.
+        // If this process was paused, the measurement says nothing about the disk.
         let isWhole = now < windowEnd + length
         let isSlow = slowest > timeouts.slowAnswer && isWhole
         slowWindows = isSlow ? min(slowWindows, .max - 1) + 1 : 0
@@ -51,7 +50,7 @@ struct AnswerDelay: Hashable, Sendable {
         windowEnd = now + length
     }
 
-    /// When a window ends that may be slow.
+    /// The end of the current window, if it can change `slowWindows`.
     var deadline: Instant? { followed == nil && slowWindows == 0 ? nil : windowEnd }
 }
 

@@ -1,5 +1,4 @@
-// The records that a primary has numbered and not yet committed, kept in memory so that they can
-// be sent again and answered.
+// A primary's uncommitted records, which it keeps in memory to resend them and to answer writers.
 // Invariants:
 //  1. The numbers are consecutive.
 //  2. `bytes` is the sum of the records' bytes.
@@ -7,12 +6,10 @@
 import Base
 import DequeModule
 
-/// See the head of this file.
 struct RecordWindow: Hashable, Sendable {
-    /// Who asked for a write, and which write it was.
     struct Entry: Hashable, Sendable {
         var record: Record
-        /// Who waits for the commit.
+        /// The tags of the writes that wait for the commit.
         var tags: [UInt64] = []
     }
     private var entries = Deque<Entry>()
@@ -20,7 +17,7 @@ struct RecordWindow: Hashable, Sendable {
     /// The numbers of the writes in the window (C15).
     private var duplicates: [DuplicateKey: RecordNumber] = [:]
 
-    /// The name of a client's write.
+    /// Identifies a client's write.
     private struct DuplicateKey: Hashable, Sendable {
         var session: SessionID
         var sequence: RequestNumber
@@ -34,7 +31,7 @@ struct RecordWindow: Hashable, Sendable {
         return position < entries.count ? entries[position].record : nil
     }
 
-    /// The number of the same write, if it is in the window.
+    /// The record number of a client's write, if the write is in the window.
     func number(of session: SessionID, _ sequence: RequestNumber) -> RecordNumber? {
         duplicates[DuplicateKey(session: session, sequence: sequence)]
     }

@@ -1,45 +1,43 @@
-// The primary's part of `SetReplica`: asking, catching up, reconciling, numbering, committing.
+// The primary role of `SetReplica`: starting an epoch, numbering writes and committing them.
 
 package import Base
 
-/// What the primary knows of another member, or of its learner, in the epoch it promised.
+/// The primary's view of a backup or a learner in the promised epoch.
 struct ReplicaProgress: Hashable, Sendable {
     let disk: DiskID
-    /// It is being filled and is no member (C9).
+    /// The peer is being backfilled and is not a member (C9).
     var isLearner = false
-    /// A learner that every write waits for: it may become a member at any moment (C9).
+    /// Every write waits for this learner, because it may become a member at any time (C9).
     var isCounted = false
-    /// Where the log ended when it began to count.
+    /// The last record of the log when the learner became counted.
     var countedFrom = RecordNumber.none
     /// The answer to the query of this epoch.
     var state: ReplicaState?
-    /// It acknowledged something in this epoch: its epoch start is durable.
+    /// The peer has sent an acknowledgement in this epoch, so its epoch start is durable.
     var hasBegun = false
-    /// Durable there.
+    /// The last record that is durable on the peer.
     var acknowledged = RecordNumber.none
-    /// Sent since the last loss.
+    /// The last record sent. A reported gap moves it back.
     var sent = RecordNumber.none
-    /// What it knows to be committed.
+    /// The last record that the peer knows to be committed.
     var told = RecordNumber.none
-    /// What its disk can take, and, where that is little, when it said so.
+    /// The fill of the peer's disk, and the time of that report unless it is `roomy`.
     var fill = DiskFill.roomy
     var fillAt = Instant.zero
-    /// What was sent and not acknowledged.
     var underWay = SentRecords()
     var pace = LearnerPace()
-    /// When it hears from us although nothing happens; nil while there is nothing to say.
+    /// The time of the next beacon or retry; nil if none is needed.
     var beaconAt: Instant?
-    /// Grows while it does not answer.
+    /// The interval between beacons. It grows while the peer does not answer.
     var pause = Limits.commitBeacon
-    /// When it was last sent something again.
+    /// The last gap for which records were resent.
     var rewound: SetReplica.Complaint?
-    /// The primary's lease on it ends then (C11).
+    /// The expiry of the read lease that the peer granted (C11).
     var leaseUntil = Instant.zero
-    /// How long it takes for what it is sent.
     var delay = AnswerDelay()
-    /// When it last said something; when it became a peer, until then.
+    /// The time of the peer's last message, or of this entry's creation.
     var heard: Instant
-    /// Every write waits for it.
+    /// Whether every write waits for the peer.
     var isVoter: Bool { !isLearner || isCounted }
 }
 
@@ -52,7 +50,7 @@ package struct InFlight: Hashable, Sendable {
 }
 
 extension SetReplica {
-    /// A new epoch with this replica as primary: hears every member first.
+    /// Begins an epoch as its primary by querying the state of every member.
     mutating func ask(_ next: SetConfiguration) {
         peers = next.backups.map { ReplicaProgress(disk: $0, heard: now) }
         phase = .asking
@@ -81,7 +79,7 @@ extension SetReplica {
         mergeStates()
     }
 
-    /// With every member's state: writes the starts it missed, then gets the records it lacks.
+    /// Once all members have answered, logs the missed epoch starts and fetches missing records.
     private mutating func mergeStates() {
         let states = peers.compactMap(\.state)
         guard states.count == peers.count else { return }
@@ -102,7 +100,7 @@ extension SetReplica {
         catchUp()
     }
 
-    /// The last record of a member that no start kills which it has not seen.
+    /// A member's last record that survives the epoch starts that the member has not seen.
     private func live(_ peer: ReplicaProgress) -> RecordNumber {
         guard let state = peer.state else { return .none }
         return starts.reduce(state.durable) { last, start in
@@ -127,8 +125,7 @@ extension SetReplica {
         }
     }
 
-    /// Asks the first member that has the record, or the first after one that could not give it;
-    /// false if there is none.
+    /// Requests a record from the first member after `last` that has it. Returns false if none has.
     @discardableResult
     private mutating func fetchForward(_ number: RecordNumber, after last: DiskID?) -> Bool {
         let owners = peers.filter { live($0) >= number && (last == nil || $0.disk > last!) }
@@ -137,7 +134,7 @@ extension SetReplica {
         return true
     }
 
-    /// A record that was asked for while catching up; false if it was for something else.
+    /// Handles a fetched record during the catch-up. Returns false in any other phase.
     mutating func takeForward(
         _ number: RecordNumber, _ result: LoadResult, from sender: DiskID
     ) -> Bool {
@@ -151,7 +148,7 @@ extension SetReplica {
             guard number > prepared, !fetchForward(number, after: sender) else { return true }
             let committed = peers.compactMap { $0.state?.committed }.max() ?? .none
             if number <= committed {
-                // Frozen until a member can give it: cutting it off would lose it for good.
+                // The set waits until a member supplies the record. A truncation would lose it.
                 effects.append(.alarm("set \(set): committed record \(number) is damaged"))
                 return true
             }
@@ -166,7 +163,7 @@ extension SetReplica {
         return true
     }
 
-    /// A record that later committed ones replaced: its number must not be missing (C4).
+    /// An empty substitute for a superseded record, because the numbers must have no gaps (C4).
     func placeholder(_ number: RecordNumber) -> Record {
         Record(
             set: set, epoch: starts.last?.configuration.epoch ?? promised, number: number,
@@ -175,7 +172,7 @@ extension SetReplica {
             truncation: 0, body: .nothing)
     }
 
-    /// The epoch start is durable: the others may hear of it (S2).
+    /// Announces the epoch start to the backups, now that it is durable (S2).
     mutating func startReconciling() {
         phase = .reconciling
         for index in peers.indices { sendBegin(index) }
@@ -208,7 +205,7 @@ extension SetReplica {
         if last > peers[index].acknowledged || told > peers[index].told {
             peers[index].pause = Limits.commitBeacon
         }
-        // Acknowledgements may overtake each other; each is true for ever in its epoch (C6).
+        // Acknowledgements may be reordered, but each stays true throughout its epoch (C6).
         peers[index].acknowledged = max(peers[index].acknowledged, last)
         let stored = peers[index].underWay.removeThrough(last)
         peers[index].delay.answered(through: peers[index].acknowledged, now)
@@ -222,7 +219,7 @@ extension SetReplica {
         plan(index)
     }
 
-    /// Commits what every member has.
+    /// Commits the records that are durable on all voters.
     mutating func advance() {
         guard phase == .reconciling || phase == .serving else { return }
         let voters = peers.filter(\.isVoter)
@@ -241,7 +238,7 @@ extension SetReplica {
             let outcome = isAcknowledged ? .committed(entry.record.number) : WriteOutcome.notPrimary
             effects += entry.tags.map { .answer(tag: $0, outcome) }
         }
-        // What was loaded for members they have; a learner may still want it.
+        // All members have the loaded records, but a learner may still need them.
         if !peers.contains(where: \.isLearner) { loaded = [:] }
         for index in peers.indices { plan(index) }
     }
@@ -277,7 +274,7 @@ extension SetReplica {
         window.wait(write.tag, for: last)
     }
 
-    /// Sends what a member lacks, in order, as far as its credit goes.
+    /// Sends a peer the records that it lacks, in order and within its window.
     mutating func pump(_ index: Int) {
         guard peers[index].hasBegun else { return }
         let most = mostUnderWay(to: peers[index])
@@ -293,9 +290,9 @@ extension SetReplica {
         while peers[index].sent < prepared {
             let next = peers[index].sent.next
             let ahead = next.rawValue - peers[index].acknowledged.rawValue
-            // A full member gets what is under way one by one, until it has room again.
+            // A peer with a full disk receives one record at a time.
             guard ahead <= (peers[index].fill == .roomy ? Limits.preparedRecords : 1) else { break }
-            // What a member lacks of the window goes out at once: writers wait for it.
+            // A voter receives uncommitted records at once, because writers wait for them.
             let isHeldBack = peers[index].underWay.bytes >= most
             if isHeldBack, !peers[index].isVoter { break }
             guard var record = window[next] ?? drop(next) ?? loaded[next] else {
@@ -304,12 +301,12 @@ extension SetReplica {
             }
             peers[index].sent = next
             peers[index].underWay.append(record)
-            // A copy that started over knows no earlier epoch.
+            // A learner that started over knows no earlier epoch.
             if peers[index].isLearner {
                 record.epoch = promised
                 peers[index].pace.send(record, now: now)
             }
-            // What a learner gets first are old records: that says nothing of its disk.
+            // The latency of a backfill says nothing about the health of the learner's disk.
             if peers[index].isVoter { peers[index].delay.began(next, now) }
             if bytes + record.payload.count > Limits.frameData
                 || batch.count == ReplicationMessage.records
@@ -318,7 +315,7 @@ extension SetReplica {
             }
             batch.append(record)
             bytes += record.payload.count
-            // What is lost on the way is loaded again.
+            // A record that is lost in transit is loaded again.
             if !peers.contains(where: { $0.hasBegun && $0.sent < next }) { loaded[next] = nil }
         }
         sendBatch()
@@ -333,23 +330,23 @@ extension SetReplica {
         while number <= prepared, window[number] == nil,
             number.rawValue - first.rawValue < count
         {
-            // A damaged one is tried again now and then, with its repair.
+            // A damaged record is retried by its repair.
             if loaded[number] == nil, !isDamaged(number) { load(number) }
             number = number.next
         }
     }
 
-    /// A loaded record for members that lack it.
+    /// Passes a loaded record to the peers that lack it.
     mutating func supply(_ record: Record) {
         guard phase == .reconciling || phase == .serving else { return }
         guard peers.contains(where: { $0.acknowledged < record.number }) else { return }
-        // More are there only if members left meanwhile; what is wanted is loaded again.
+        // Only members that left can cause an overflow. Records that are needed are loaded again.
         if loaded.count >= Limits.members * Limits.recordLoads + LearnerPace.largestBatch * 2 {
             loaded = [:]
         }
         loaded[record.number] = record
         pumpLoaded()
-        // Kept is what `loadAhead` asks for, nothing less: else it would ask without end.
+        // Keep every record that `loadAhead` requests, or it would request the record forever.
         let isWanted = peers.contains { peer in
             let ahead = peer.isLearner ? LearnerPace.largestBatch : Limits.recordLoads
             return peer.hasBegun && peer.sent < record.number
@@ -358,19 +355,19 @@ extension SetReplica {
         if !isWanted { loaded[record.number] = nil }
     }
 
-    /// What was asked for together is sent together.
+    /// Sends loaded records once the whole batch has arrived.
     mutating func pumpLoaded() {
         guard loading.isEmpty else { return }
         for index in peers.indices { pump(index) }
     }
 
-    /// A member tells that something was lost on the way.
+    /// Resends the records after a gap that a peer has reported.
     mutating func rewind(_ sender: DiskID, after: RecordNumber) {
         guard let index = position(of: sender), peers[index].hasBegun,
             after >= peers[index].acknowledged, after < peers[index].sent
         else { return }
-        // What was sent again is still under way when the next complaint comes, unless a part of
-        // it came: then what is missing was overtaken or lost.
+        // A repeated report may predate the arrival of the resent records, so it waits for `retry`.
+        // If the gap has moved, some have arrived, and the rest were reordered or lost.
         let retry = peers[index].delay.timeouts.retry
         if let last = peers[index].rewound,
             now - last.at < (after > last.after ? Limits.commitBeacon : retry)
@@ -454,7 +451,7 @@ extension SetReplica {
         }
     }
 
-    /// A draft waits, or was refused, because a member is full: asks the members how they are now.
+    /// Asks the full members for their current fill, after one has delayed or failed a write.
     package mutating func askWhoIsFull(now: Instant) {
         for index in peers.indices
         where peers[index].fill != .roomy && peers[index].beaconAt == nil {
