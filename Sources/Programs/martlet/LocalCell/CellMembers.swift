@@ -5,7 +5,7 @@ import Glibc
 import MartletKit
 
 extension CellFolder {
-    /// Takes a chunk server out of the cell, and ends its process; its data stays.
+    /// Removes a chunk server from cell.json and stops its process. Its data is kept.
     func forget(_ member: Member) throws(MartletError) {
         var description = try description()
         description.chunkServers.removeAll { $0.name == member.name }
@@ -13,12 +13,12 @@ extension CellFolder {
         _ = Daemon(folder: self, name: member.name).stop(patience: .seconds(5))
     }
 
-    /// Which chunk server has a member's folder; nil: none yet.
+    /// The ID of the chunk server in a member's folder; nil if none has started there.
     func server(in member: Member) -> ServerID? {
         try? ServerDisks.identity(in: folder(of: member.name))
     }
 
-    /// Keeps a second `up` or `down` of the same folder waiting out; lasts until the process ends.
+    /// Excludes a concurrent `up` or `down` of this folder. The lock lasts until the process ends.
     func lock() throws(MartletError) {
         guard try LocalFile.lock(directory: path) else {
             throw MartletError(

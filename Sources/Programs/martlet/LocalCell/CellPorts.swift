@@ -1,4 +1,4 @@
-// The ports of a cell that was made elsewhere, or long ago: somebody else may have them now.
+// Reassigns the ports of an existing cell that other processes have taken since its last run.
 
 import Base
 import ClientSessions
@@ -7,8 +7,8 @@ import MartletKit
 import Wire
 
 enum CellPorts {
-    /// Gives new addresses to members that do not run and whose ports are taken. Masters and chunk
-    /// servers tell each other; cell.json tells the rest.
+    /// Gives new addresses to stopped members whose ports are taken. Servers learn the addresses
+    /// from each other, and clients read them from cell.json.
     static func settle(
         _ description: inout CellDescription, in folder: CellFolder
     ) throws(MartletError) {
@@ -34,7 +34,8 @@ enum CellPorts {
         try folder.write(description)
     }
 
-    /// A second copy of a cell beside the first one would be taken for it.
+    /// Fails if a master of the same cell answers at the member's address. The folder is then a
+    /// copy of a running cell, and its servers would be mistaken for the original ones.
     private static func checkStranger(
         _ member: Member, _ cell: CellTarget, _ folder: CellFolder
     ) throws(MartletError) {

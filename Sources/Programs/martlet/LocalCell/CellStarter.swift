@@ -14,18 +14,18 @@ import Wire
 struct Started {
     let daemon: Daemon
     let process: ProcessIdentity
-    /// It ended, with this exit code.
+    /// The exit status; nil while the process runs.
     var status: Int32?
-    /// What it says of its end.
+    /// The error message for a process that has exited.
     var reason: String { "\(daemon.name) exited during startup:\n\(daemon.logTail())" }
 
-    /// Looks whether it still runs.
+    /// Records the exit status if the process has ended.
     mutating func look() {
         var code: Int32 = 0
         guard status == nil, waitpid(process.pid, &code, WNOHANG) == process.pid else { return }
         status = code & 0x7F == 0 ? code >> 8 & 0xFF : 128 + code & 0x7F
     }
-    /// Fails if it ended, or if it is too late.
+    /// Fails if the process has ended or the deadline has passed.
     func check(_ missing: String, until end: Instant) throws(MartletError) {
         guard process.isAlive else { throw MartletError(.failed, reason) }
         if BootClock.now() >= end {
@@ -37,16 +37,15 @@ struct Started {
 struct CellStarter {
     let folder: CellFolder
     private(set) var description: CellDescription
-    /// It was made by this command: it is started as a whole or not at all.
+    /// This command created the cell, so all of its processes must start.
     let isNew: Bool
-    /// When to give up.
+    /// The deadline of the startup.
     let end: Instant
-    /// More options of the masters.
     let masterOptions: [String]
     private var started: [Started] = []
-    /// Chunk servers that ran before.
+    /// The names of the chunk servers that have run before this command.
     private var veterans: Set<String> = []
-    /// Since when the masters answer.
+    /// The time of the first status reply from the masters.
     private var answering: Instant?
 
     init(
@@ -91,7 +90,7 @@ struct CellStarter {
                 + "martlet up and martlet meta adopt")
     }
 
-    /// Waits until each running chunk server listens for its disks, or has had the time for that.
+    /// Waits up to 10 s until each running chunk server listens on the ports of its disks.
     private func awaitListeners() {
         let end = min(end, BootClock.now() + .seconds(10))
         for member in description.chunkServers {
@@ -115,7 +114,7 @@ struct CellStarter {
                 + (member.hasJoined ? ["--join"] : []) + masterOptions
                 + ["--goal", "\(description.goal)", "--owner", "\(geteuid()):\(getegid())"])
     }
-    /// All masters, as servers are told.
+    /// The value of `--peers` and `--masters`.
     private var peers: String {
         description.masters.map { master in
             let socket = folder.socket(of: master.name)
@@ -144,8 +143,8 @@ struct CellStarter {
 
     // MARK: Waiting
 
-    /// Waits until everything answers and every set serves. What does not after all, and why; the
-    /// cell serves without it.
+    /// Waits until all servers answer and all sets serve. An existing cell may start degraded: the
+    /// result then has a message for each missing part.
     mutating func waitUntilServing() throws(MartletError) -> [String] {
         let target = try folder.target()
         let fileSystem = FileSystem(
@@ -168,8 +167,8 @@ struct CellStarter {
                     let admin = Admin(fileSystem, of: target)
                     let status = try admin.status()
                     description.goal = Int(status.goal)
-                    // Until the disks of all masters are in their configuration, none may be
-                    // missing (M18).
+                    // Until the configuration names the disks of all masters, every decision needs
+                    // all of them (M18).
                     if status.configuration > 1 {
                         let (waits, lost) = try look(at: status, admin)
                         if waits.isEmpty && lost.isEmpty || !isNew && (waits.isEmpty || isLate) {
@@ -188,7 +187,7 @@ struct CellStarter {
         }
     }
 
-    /// What is still to come, and what will not.
+    /// Returns messages for the parts that are still starting, and for those that have failed.
     private mutating func look(
         at status: CellStatus, _ admin: Admin
     ) throws(MartletError) -> (waits: [String], lost: [String]) {
@@ -198,7 +197,7 @@ struct CellStarter {
         for member in description.chunkServers {
             let unit = folder.server(in: member)?.unit
             let known = status.servers.filter { $0.id.unit == unit }
-            // A server counts when one of its disks answers: others may have failed.
+            // One disk that answers is enough, because the others may have failed.
             if known.contains(where: \.isUp) { continue }
             if known.isEmpty, isRemoved(member) {
                 if let failure = drop(member) { lost.append(failure) }
@@ -220,15 +219,15 @@ struct CellStarter {
         return (waits, lost)
     }
 
-    /// The masters do not know a server that ran before: it said so itself, or had time enough to
-    /// report.
+    /// Whether a chunk server that the masters do not list was removed from the cell. It must have
+    /// run before, and must have exited with `staysDown` or not reported for 10 s.
     private func isRemoved(_ member: Member) -> Bool {
         guard veterans.contains(member.name) else { return false }
         let own = started.first { $0.daemon.name == member.name }
         if let status = own?.status { return status == staysDown }
         return answering.map { BootClock.now() - $0 > .seconds(10) } ?? false
     }
-    /// Takes a removed server out of the cell's folder; why not, if it can't.
+    /// Deletes a removed server from cell.json. Returns an error message if that fails.
     private mutating func drop(_ member: Member) -> String? {
         do throws(MartletError) {
             try folder.forget(member)
@@ -242,7 +241,8 @@ struct CellStarter {
         return nil
     }
 
-    /// Fails if what was started can't serve any more, or if it is too late.
+    /// Fails at the deadline, or if exited processes prevent the start: any process of a new cell,
+    /// or at least half of the masters.
     private mutating func check(_ missing: String, isLate: Bool) throws(MartletError) {
         for index in started.indices { started[index].look() }
         let ended = started.filter { $0.status != nil }
@@ -257,8 +257,8 @@ struct CellStarter {
         }
     }
 
-    /// Mounts the cell where cell.json says, unless it is mounted; tries to write there, unless it
-    /// is known that writes may wait.
+    /// Mounts the cell at the path in cell.json, unless it is mounted. With `isWritable`, also
+    /// waits until a test write succeeds.
     func startMount(isWritable: Bool) throws(MartletError) {
         guard let mount = description.mount else { return }
         let daemon = Daemon(folder: folder, name: "mount")
@@ -296,7 +296,7 @@ struct CellStarter {
         }
     }
 
-    /// Writes a file there and removes it.
+    /// Writes and removes a test file in the mount, and retries until the deadline.
     private func probe(
         _ point: MountPoint, _ mount: Started, until end: Instant
     ) throws(MartletError) {
@@ -315,7 +315,7 @@ struct CellStarter {
         }
     }
 
-    /// Ends what was started.
+    /// Stops the processes that this command started.
     func undo() {
         for started in started.reversed() { _ = started.daemon.stop(patience: .seconds(5)) }
     }

@@ -1,7 +1,7 @@
 // `martlet down DIR`: ends a cell's processes in order, and with --destroy removes its data.
 //
 // Invariants:
-//  1. Clients end before chunk servers, chunk servers before masters: what was written is flushed.
+//  1. Clients stop before chunk servers, and chunk servers before masters, so writes are flushed.
 //  2. Without --destroy, nothing is stopped until the mounts have stored their writes, and the
 //     command fails if a mount has lost any.
 //  3. --destroy removes DIR only if it is a cell, nothing is mounted below it, and all its
@@ -77,7 +77,7 @@ struct Down: ParsableCommand {
         return losses
     }
 
-    /// Ends processes side by side; the names of those that had to be killed.
+    /// Stops processes concurrently. Returns the names of those that had to be killed.
     private static func stop(_ daemons: [Daemon], _ patience: Interval) -> [String] {
         for process in daemons.compactMap(\.process) { kill(process.pid, Daemon.stopSignal) }
         let end = BootClock.now() + patience
@@ -87,7 +87,7 @@ struct Down: ParsableCommand {
         }.map(\.name)
     }
 
-    /// Takes away what a killed mount left.
+    /// Unmounts the stale mount point that a killed mount process leaves.
     private static func clear(_ point: MountPoint) throws(MartletError) {
         do throws(MountError) { try point.clearStale() } catch { throw MartletError(error) }
     }

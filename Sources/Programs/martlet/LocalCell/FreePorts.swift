@@ -3,7 +3,7 @@
 import Glibc
 import MartletKit
 
-/// Loopback ports in a row that nobody listens on, below the range of outgoing connections.
+/// Consecutive free loopback ports below the ephemeral range.
 struct FreePorts {
     private var ports: [Int] = []
 
@@ -18,13 +18,13 @@ struct FreePorts {
         }
     }
 
-    /// The first of so many ports.
+    /// Allocates `count` consecutive ports, and returns the address of the first.
     mutating func next(_ count: Int = 1) -> String {
         defer { ports.removeFirst(count) }
         return "127.0.0.1:\(ports[0])"
     }
 
-    /// `isReused`: connections that ended a moment ago do not count.
+    /// With `isReused`, a port whose connections are in TIME_WAIT counts as free.
     static func isFree(_ port: Int, isReused: Bool = false) -> Bool {
         succeeds(bind, on: port, isReused: isReused)
     }

@@ -17,14 +17,14 @@ struct LocalMounts {
 
     var daemons: [Daemon] { Daemon.all(in: folder, prefix: "mount") }
 
-    /// Nil unless the log is that of one of the cell's own mounts.
+    /// Returns nil unless `log` is the log file of one of the cell's own mounts.
     func lossRecord(besideLog log: String) -> LossRecord? {
         let name = log.pathBytes.directoryPart.lastPart.text
         let daemon = Daemon(folder: folder, name: name)
         return daemon.logPath == log ? daemon.lossRecord : nil
     }
 
-    /// One entry for each mounted file system of the cell, whether its process lives or not.
+    /// One entry for each mounted file system of the cell, even if its process has died.
     var entries: [MountEntry] {
         let served = Set(daemons.compactMap(\.process).compactMap(Self.entry).map(\.device))
         var seen: Set<String> = []

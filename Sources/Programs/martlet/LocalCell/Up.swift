@@ -1,14 +1,14 @@
-// `martlet up DIR`: a real cell on this machine, of real processes.
+// `martlet up DIR`: starts a cell on this machine, with one process for each server.
 //
 //   new DIR ─► cell.key, cell.json ─┐
 //   a cell  ─► read cell.json ──────┴─► start what is not running ─► wait until it answers
 //                                    ─► mount ─► wait until the mount can be written ─► S3 gateway
 //
 // Invariants:
-//  1. cell.json is written before a process starts, and loses only members that the masters do not
-//     know any more.
-//  2. Where a new cell does not start, its processes are ended again, and data stays. What runs of
-//     a cell that was there goes on, whatever else fails.
+//  1. cell.json is written before a process starts. A member is deleted from it only if the masters
+//     have removed that member.
+//  2. If a new cell fails to start, its processes are stopped and its data is kept. A failure never
+//     stops the running processes of an existing cell.
 
 import ArgumentParser
 import Base
@@ -168,7 +168,7 @@ struct Up: ParsableCommand {
         }
     }
 
-    /// A folder with something else in it is not ours to fill.
+    /// Refuses a directory that has other content than a cell.
     private static func checkIsCellOrEmpty(_ folder: CellFolder) throws(MartletError) {
         guard LocalFile.exists(folder.path), !folder.isCell else { return }
         guard LocalFile.isDirectory(folder.path) else {
@@ -195,7 +195,7 @@ struct Up: ParsableCommand {
     }
 }
 
-/// The numbers that `up` was given; nil where it was not.
+/// The options of `up` that describe the cell; nil for an option that was not given.
 struct Sizing {
     var masters: Int?
     var chunkServers: Int?
@@ -229,7 +229,7 @@ struct Sizing {
         }
     }
 
-    /// A new cell, written to its folder.
+    /// Creates the key and the description of a new cell in its folder.
     func make(in folder: CellFolder) throws(MartletError) -> CellDescription {
         let count = (masters: masters ?? 3, servers: chunkServers ?? max(3, goal ?? 3))
         var ports = try FreePorts(
@@ -250,7 +250,7 @@ struct Sizing {
         return description
     }
 
-    /// A cell that is there: more chunk servers or another mount; nothing else can change.
+    /// Updates an existing cell. Only added chunk servers and another mount are accepted.
     func grow(
         _ old: CellDescription, in folder: CellFolder
     ) throws(MartletError) -> CellDescription {
@@ -286,7 +286,7 @@ struct Sizing {
             var number = old.chunkServers.map(\.id).max() ?? 0
             for _ in has..<wanted {
                 number += 1
-                // The folder of one that was removed is not used again.
+                // The folder of a removed server is not reused.
                 while LocalFile.exists(folder.folder(of: "chunkserver-\(number)")) { number += 1 }
                 new.chunkServers.append(
                     Member(
