@@ -1,4 +1,4 @@
-// Mounts a FUSE connection with the type `fuseblk`, on an empty loop device (decision 0073).
+// Mounts a FUSE connection with the type `fuseblk`, on an empty loop device (decision 0034).
 //
 // Only such a mount gets a request for sync(2) and syncfs(2), and one that umount(2) waits for. The
 // kernel never reads or writes the device.

@@ -2,7 +2,7 @@
 // notifies the leader, whose `ReachSurvey` decides whether another master should lead.
 //
 // Older releases cannot take part in a survey. For their servers, the leader yields to the
-// follower, but only once until it hears from that server again (decision 0038).
+// follower, but only once until it hears from that server again (decision 0055).
 
 import Base
 import FileTree

@@ -1,4 +1,4 @@
-// Works around partial partitions (C22, decision 0038). A *hub* is a member of a set that has a
+// Works around partial partitions (C22, decision 0055). A *hub* is a member of a set that has a
 // working link to all other members.
 //
 //   condition of the set                                the leader

@@ -1,4 +1,4 @@
-// The leader's knowledge of the links between chunk server processes (C22, decision 0038).
+// The leader's knowledge of the links between chunk server processes (C22, decision 0055).
 //
 //   state of a path   event                         next state
 //   not tracked       suspected, or its turn comes  probing
