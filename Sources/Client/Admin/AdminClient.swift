@@ -26,14 +26,7 @@ package struct AdminClient: Sendable {
     package func status(_ cancellation: Cancellation? = nil) throws(FileError) -> CellStatus {
         var earlier: CellStatus?
         while true {
-            let reply: CellReply
-            do throws(FileError) {
-                reply = try query(.status(after: earlier?.servers.last?.id), cancellation)
-            } catch {
-                // A leader of an older release has no pages.
-                guard error == .notSupported else { throw error }
-                return try metadata.ask(.wholeStatus(), deadline(cancellation))
-            }
+            let reply = try query(.status(after: earlier?.servers.last?.id), cancellation)
             guard case .status(var page, let isLast) = reply else { throw .io }
             page.servers = (earlier?.servers ?? []) + page.servers
             if isLast { return page }
@@ -41,7 +34,7 @@ package struct AdminClient: Sendable {
         }
     }
 
-    /// Sends an operator's query. Errors: notSupported, if the leader runs an older release.
+    /// Sends an operator's query.
     package func query(_ query: CellQuery, _ cancellation: Cancellation? = nil) throws(FileError)
         -> CellReply
     {
@@ -96,7 +89,9 @@ package struct AdminClient: Sendable {
 
     /// All client keys and tokens; for a restricted client, only its own. Errors as `facts`.
     package func keys(_ cancellation: Cancellation? = nil) throws(FileError) -> [ClientKey] {
-        if let all = try pagedKeys(isExpired: false, cancellation) { return all }
+        guard metadata.masters.isRestricted else {
+            return try pagedKeys(isExpired: false, cancellation)
+        }
         let deadline = deadline(cancellation)
         // A token opens one session, and reveals its content only in that session.
         let session = try metadata.masters.session(deadline)
@@ -105,10 +100,7 @@ package struct AdminClient: Sendable {
 
     /// The client keys that can be renewed. A restricted client sees none.
     package func expiredKeys(_ cancellation: Cancellation? = nil) throws(FileError) -> [ClientKey] {
-        if let all = try pagedKeys(isExpired: true, cancellation) { return all }
-        guard let reply = try queryIfAvailable(.expiredKeys, cancellation) else { return [] }
-        guard case .expiredKeys(let keys) = reply else { throw .io }
-        return keys
+        metadata.masters.isRestricted ? [] : try pagedKeys(isExpired: true, cancellation)
     }
 
     /// Looks a name up among the valid keys and tokens, or among the expired keys.
@@ -116,66 +108,51 @@ package struct AdminClient: Sendable {
         throws(FileError) -> ClientKey?
     {
         guard name.utf8.count <= ClientKey.nameLength else { return nil }
-        var found = try keyPage(
-            KeySelection(first: name, count: 1, isExpired: isExpired), cancellation)
-        if found == nil { found = try isExpired ? expiredKeys(cancellation) : keys(cancellation) }
-        return found?.first { $0.name == name }
+        let found =
+            try metadata.masters.isRestricted
+            ? isExpired ? [] : keys(cancellation)
+            : keys(.keys(KeySelection(first: name, count: 1, isExpired: isExpired)), cancellation)
+        return found.first { $0.name == name }
     }
 
     /// The live key with this number.
     package func key(_ id: UInt64, _ cancellation: Cancellation? = nil) throws(FileError)
         -> ClientKey?
     {
-        guard let reply = try queryIfAvailable(.key(id), cancellation) else {
-            return try keys(cancellation).first { $0.id == id }
-        }
-        guard case .keys(let found) = reply else { throw .io }
-        return found.first
+        let found =
+            try metadata.masters.isRestricted ? keys(cancellation) : keys(.key(id), cancellation)
+        return found.first { $0.id == id }
     }
 
-    /// The requests of the cell key and of each client key; nil under an older leader.
-    package func keyUse(_ cancellation: Cancellation? = nil) throws(FileError) -> [KeyUse]? {
+    /// The requests of the cell key and of each client key.
+    package func keyUse(_ cancellation: Cancellation? = nil) throws(FileError) -> [KeyUse] {
         var all: [KeyUse] = []
-        while let reply = try queryIfAvailable(.keyUse(after: all.last?.id), cancellation) {
-            guard case .keyUse(let page) = reply else { throw .io }
+        while true {
+            guard case .keyUse(let page) = try query(.keyUse(after: all.last?.id), cancellation)
+            else { throw .io }
             all += page
             if page.count < KeyUse.page { return all }
         }
-        return nil
     }
 
     private func pagedKeys(isExpired: Bool, _ cancellation: Cancellation?) throws(FileError)
-        -> [ClientKey]?
+        -> [ClientKey]
     {
         var all: [ClientKey] = []
         var next = KeySelection(first: "", count: UInt16(ClientKey.bound), isExpired: isExpired)
-        while let page = try keyPage(next, cancellation) {
+        while true {
+            let page = try keys(.keys(next), cancellation)
             guard page.count == ClientKey.bound, let last = page.last else { return all + page }
             all += page.dropLast()
             next.first = last.name
         }
-        return nil
     }
 
-    private func keyPage(_ selection: KeySelection, _ cancellation: Cancellation?)
-        throws(FileError) -> [ClientKey]?
+    private func keys(_ selection: CellQuery, _ cancellation: Cancellation?) throws(FileError)
+        -> [ClientKey]
     {
-        guard let reply = try queryIfAvailable(.keys(selection), cancellation) else { return nil }
-        guard case .keys(let page) = reply else { throw .io }
-        return page
-    }
-
-    /// Returns nil for a restricted client, and if the leader runs an older release.
-    private func queryIfAvailable(_ wanted: CellQuery, _ cancellation: Cancellation?)
-        throws(FileError) -> CellReply?
-    {
-        guard !metadata.masters.isRestricted else { return nil }
-        do throws(FileError) {
-            return try query(wanted, cancellation)
-        } catch {
-            guard error == .notSupported else { throw error }
-            return nil
-        }
+        guard case .keys(let found) = try query(selection, cancellation) else { throw .io }
+        return found
     }
 
     /// The cell's date.

@@ -8,9 +8,6 @@ extension Query {
     static func cell(_ query: CellQuery) -> Self where Reply == CellReply {
         Self(.admin(.cell(query))) { if case .cell(let it) = $0 { it } else { nil } }
     }
-    static func wholeStatus() -> Self where Reply == CellStatus {
-        Self(.admin(.status)) { if case .status(let it) = $0 { it } else { nil } }
-    }
     static func map(after last: SetID) -> Self where Reply == SetMap {
         Self(.admin(.map(after: last))) { if case .map(let it) = $0 { it } else { nil } }
     }

@@ -196,7 +196,7 @@ package final class ChunkWriter: Sendable {
     /// A closed file is filled first, because its writes must stay buffered if a disk is full.
     private func mayAttachFills(of node: OpenInode, to set: SetID, _ session: ClientSession) -> Bool
     {
-        session.supports(format: Feature.overlays.format) && queues.takesFills(for: set, session)
+        queues.takesFills(for: set, session)
             && !node.state.withLock { $0.buffer.isDeferred }
     }
 

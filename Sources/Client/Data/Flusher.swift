@@ -350,7 +350,7 @@ package final class Flusher: Sendable {
     private func delegateFile(
         _ node: OpenInode, through last: UInt64, _ deadline: Deadline
     ) throws(FileError) {
-        guard let session = masters.liveSession, session.supportsGrants, metadata.hasJournal,
+        guard let session = masters.liveSession, metadata.hasJournal,
             !grants.holds(.remainingDelegation, on: node.inode)
         else { return }
         try node.beginExtend(deadline)

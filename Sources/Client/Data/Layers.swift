@@ -91,9 +91,6 @@ package final class Layers: Sendable {
         to inode: InodeID, index: UInt32, _ session: ClientSession, _ deadline: Deadline
     ) throws(FileError) -> (attributes: Attributes, layout: Layout, chain: ChunkChain)? {
         do throws(FileError) {
-            guard try metadata.masters.supports(.overlays, in: session, deadline) else {
-                return nil
-            }
             let change = Change.volume(.overlay(inode, index: index, set: .none))
             let reply = try metadata.reply(to: change, in: session, deadline)
             guard case .volume(.overlay(let file, let layout, let chain)) = reply else {

@@ -20,12 +20,11 @@ struct ReadSender: Sendable {
         _ timeouts: RequestTimeouts = BlockSource.fetchTimeouts, isUrgent: Bool = true,
         completion: @escaping Completion
     ) {
-        let partial = pages.map { PageRequest(read: request, pages: $0).frame() }
-        let whole = ConnectionPool.Fallback(version: Feature.pageReads.version) { request.frame() }
+        let frame = pages.map { PageRequest(read: request, pages: $0).frame() } ?? request.frame()
         let received = Monitor<[Frame]>([])
         pool.start(
-            partial ?? whole.frame(), to: replica, for: .reading, timeouts,
-            isMeasured: request.count > 0, fallback: partial == nil ? nil : whole,
+            frame, to: replica, for: .reading, timeouts,
+            isMeasured: request.count > 0,
             isUrgent: isUrgent
         ) { [routes] result in
             switch result {

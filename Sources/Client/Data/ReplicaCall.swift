@@ -10,14 +10,11 @@ package struct ReplicaCall {
     let frame: Frame
     let location: DiskLocation
     let isMeasured: Bool
-    let fallback: ConnectionPool.Fallback?
 
     package init(
-        _ frame: Frame, to location: DiskLocation, isMeasured: Bool = true,
-        fallback: ConnectionPool.Fallback? = nil
+        _ frame: Frame, to location: DiskLocation, isMeasured: Bool = true
     ) {
-        (self.frame, self.location) = (frame, location)
-        (self.isMeasured, self.fallback) = (isMeasured, fallback)
+        (self.frame, self.location, self.isMeasured) = (frame, location, isMeasured)
     }
 }
 
@@ -30,8 +27,7 @@ extension ConnectionPool {
         let replies = Monitor((frames: calls.map { _ in [Frame]() }, open: calls.count))
         for (index, call) in calls.enumerated() {
             start(
-                call.frame, to: call.location, for: purpose, timeouts, isMeasured: call.isMeasured,
-                fallback: call.fallback
+                call.frame, to: call.location, for: purpose, timeouts, isMeasured: call.isMeasured
             ) { result in
                 replies.update { replies in
                     let frame = try? result.get()

@@ -93,7 +93,7 @@ package final class Reporter: Sendable {
             var report = makeReport()
             let now = BootClock.now()
             if let session = metadata.masters.liveSession {
-                if isMount, session.supports(format: Feature.safeDefaults.format) {
+                if isMount, session.isUpgraded {
                     report.writesBack = metadata.writesBack
                 }
                 let isDue =

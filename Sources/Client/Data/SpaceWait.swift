@@ -42,7 +42,7 @@ final class SpaceWait: Sendable {
     /// A repeated write has succeeded.
     func end(in set: SetID) { shortages.withLock { $0.set(set, to: nil) } }
 
-    /// Without a reply, the last answer stands. A leader of an older release gives none.
+    /// Without a reply, the last answer stands.
     private func askLeader(_ metadata: MetadataClient) -> Interval {
         let deadline = Deadline(Limits.requestTimeout)
         // The leader must know the removals in the journal. The journal reports its own errors.

@@ -288,8 +288,7 @@ package final class WriteQueues: Sendable {
         // A repeated write waits for a failed server, or is a duplicate: neither measures the disk.
         pool.start(
             overlay ?? message.frame(), to: primary, for: .writing, request.timeouts,
-            isMeasured: request.failures == 0,
-            fallback: overlay == nil ? nil : .invalidWrite(before: .overlays)
+            isMeasured: request.failures == 0
         ) { self.receive($0, from: primary, to: request) }
     }
 

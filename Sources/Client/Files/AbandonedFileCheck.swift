@@ -17,8 +17,6 @@ final class AbandonedFileCheck: Sendable {
         var attempt: (session: SessionID, at: Instant)?
         var isAsking = false
         var hasSucceeded = false
-        /// Files were cached under masters whose commits do not always change the tag.
-        var hasSeenOldMasters = false
         var fenceVersion: UInt64 = 0
     }
 
@@ -43,7 +41,7 @@ final class AbandonedFileCheck: Sendable {
         let turn = try? state.wait(deadline) { state -> (last: State, isDue: Bool)? in
             if let last = state.attempt, last.session == session.id, last.at > oldest,
                 // A call without a time limit does not accept the timeout of another one.
-                state.hasSucceeded || state.hasSeenOldMasters || deadline.end != nil
+                state.hasSucceeded || deadline.end != nil
             {
                 return (state, false)
             }
@@ -63,14 +61,13 @@ final class AbandonedFileCheck: Sendable {
         if let previous = last.attempt, previous.session != session.id { discardAll() }
         do throws(FileError) {
             let files = try masters.ask(.abandoned(since: last.fenceVersion), in: session, deadline)
-            if !files.isComplete || last.hasSeenOldMasters { discardAll() }
+            if !files.isComplete { discardAll() }
             if !files.inodes.isEmpty { discard(files.inodes) }
             new.fenceVersion = files.fenceVersion
-            (new.hasSucceeded, new.hasSeenOldMasters) = (true, false)
+            new.hasSucceeded = true
         } catch {
             clientLog.debug("cannot check for abandoned files: \(error)")
             new.hasSucceeded = false
-            if error == .notSupported { new.hasSeenOldMasters = true }
         }
         return new
     }

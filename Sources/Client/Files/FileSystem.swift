@@ -234,8 +234,8 @@ package final class FileSystem: Sendable {
             if volume != nil { try metadata.commitJournal(.all, deadline(cancellation)) }
             return try metadata.ask(.space(at: inode), deadline(cancellation))
         } catch {
-            // The inode may be removed, or the leader may run an older release.
-            guard error == .stale || error == .notSupported else { throw error }
+            // The inode may be removed.
+            guard error == .stale else { throw error }
             return VolumeSpace(try statistics(cancellation))
         }
     }

@@ -173,7 +173,6 @@ extension FileSystem {
         if locks.hasLost(file.id) { throw .io }
         let isKept =
             fillsPages && !file.options.write
-            && file.node.session.supports(format: Feature.keptPages.format)
         return try data.reader.read(
             file, at: offset, into: buffer, isDirect: isDirect, isKept: isKept,
             deadline(cancellation))

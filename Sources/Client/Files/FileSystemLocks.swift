@@ -22,7 +22,7 @@ extension FileSystem {
         var wish = wish
         let database = wish.isExclusive ? nil : mappedDatabase(lockedBy: wish)
         if database != nil {
-            wish.needsSoleSession = try masters.supports(.safeDefaults, deadline(cancellation))
+            wish.needsSoleSession = try masters.isUpgraded(deadline(cancellation))
         }
         do throws(FileError) {
             return try locks.lock(wish, through: file.id, waits: waits, in: file.node.session) {

@@ -196,7 +196,6 @@ extension FileSystem {
     ) throws(FileError) {
         try check(name)
         let deadline = deadline(cancellation)
-        let remover = try masters.recordable(remover, deadline)
         try metadata.durably(deadline) { () throws(FileError) in
             try replacing(parent, name, deadline) { (holders) throws(FileError) in
                 try namespace.change(
@@ -257,7 +256,6 @@ extension FileSystem {
     ) throws(FileError) {
         try check(name)
         let deadline = deadline(cancellation)
-        let remover = try masters.recordable(remover, deadline)
         let change = Change.removeDirectory(parent: parent, name: name, by: remover)
         try metadata.durably(deadline) { () throws(FileError) in
             try done(namespace.change(change, deadline))
@@ -274,7 +272,6 @@ extension FileSystem {
         try check(newName)
         let deadline = deadline(cancellation)
         try checkNew(newName, in: newParent, deadline)
-        let remover = try masters.recordable(remover, deadline)
         return try metadata.durably(deadline) { () throws(FileError) in
             try move(
                 parent, name, newParent, newName, flags, whiteout, remover, deadline, cancellation)

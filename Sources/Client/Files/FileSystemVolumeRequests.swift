@@ -12,7 +12,7 @@ extension FileSystem {
         namespace.cachedVolume(of: directory) != VolumeID.none
     }
 
-    /// Errors: notSupported (the leader runs an older release), stale (the snapshot is removed).
+    /// Errors:  stale (the snapshot is removed).
     package func ask(_ query: VolumeQuery, _ cancellation: Cancellation? = nil) throws(FileError)
         -> VolumeReply
     {
@@ -49,7 +49,7 @@ extension FileSystem {
         return try ask(.deletedFiles(query, scope), cancellation)
     }
 
-    /// Errors: exists, inUse, quota, notSupported (a master runs an older release).
+    /// Errors: exists, inUse, quota.
     package func restore(_ undeletion: Undeletion, _ cancellation: Cancellation? = nil)
         throws(FileError) -> Attributes
     {

@@ -22,7 +22,7 @@ extension FileEditor {
         } _: { (old) throws(FileError) in
             if size < old { try data.flusher.checkClosedFiles(deadline) }
             if size > old, !grants.holds(.delegationSinceCreation, on: inode) {
-                _ = try trimTail(of: inode, deadline)
+                _ = try truncateAtMasters(inode, to: Change.currentSize, deadline)
             }
             return try applyTruncation(inode, to: size, deadline).0
         }
@@ -107,25 +107,12 @@ extension FileEditor {
             return
         }
         try data.flusher.settle(node, deadline)
-        let trimmed = try trimTail(of: node.inode, deadline)
+        let trimmed = try truncateAtMasters(node.inode, to: Change.currentSize, deadline)
         node.state.update { state in
             if let (attributes, layout) = trimmed {
                 state.adopt(attributes, layout, first: 0, count: 1)
             }
             state.writes.noteTailChecked(at: now)
-        }
-    }
-
-    /// Discards any data beyond the end of a file. Returns nil if the layout did not change.
-    private func trimTail(of inode: InodeID, _ deadline: Deadline) throws(FileError) -> (
-        Attributes, Layout
-    )? {
-        do throws(FileError) {
-            return try truncateAtMasters(inode, to: Change.currentSize, deadline)
-        } catch {
-            // Masters of an older release cannot do it.
-            guard error == .notSupported else { throw error }
-            return nil
         }
     }
 

@@ -103,9 +103,7 @@ package struct Publisher: Sendable {
         var removal = Removal(
             NamePlace(parent: parent, name: name), if: condition, by: remover,
             keepsDeleted: keepsDeleted)
-        if sparesKeys {
-            removal.sparesKeys = try client.masters.supports(.directoryConditions, deadline)
-        }
+        removal.sparesKeys = sparesKeys
         guard case .done = try submit(.remove(removal), in: nil, deadline) else { throw .io }
     }
 

@@ -93,8 +93,8 @@ struct SessionKeeper: Sendable {
                 let deadline = Deadline(Limits.sessionRenewal)
                 try metadata.change(.releaseOrphans(released), in: session, deadline)
             }
-            if metadata.hasJournal || client.isMount || session.hasAskedFormat {
-                try masters.learnFormat(session, Deadline(Limits.requestTimeout))
+            if metadata.hasJournal || client.isMount || session.knowsUpgrade {
+                try masters.learnUpgrade(session, Deadline(Limits.requestTimeout))
             }
             try client.accesses.send(through: metadata, session)
             return isReopened

@@ -90,7 +90,7 @@ private struct Takeover {
         while true {
             let session = try Self.insisting("a master") { (deadline) throws(FileError) in
                 let session = try client.masters.session(deadline)
-                try client.masters.learnFormat(session, deadline)
+                try client.masters.learnUpgrade(session, deadline)
                 return session
             }
             do throws(FileError) {
@@ -109,11 +109,6 @@ private struct Takeover {
 
     /// Returns false if no predecessor was live.
     private mutating func supersede(in session: ClientSession) throws(FileError) -> Bool {
-        guard session.supports(format: Feature.successions.format) else {
-            clientLog.warning(
-                "the masters run an older release, so the previous session has to expire")
-            return false
-        }
         var superseded: Set<SessionID> = []
         for (id, nonce) in inheritance.sessions {
             do throws(FileError) {

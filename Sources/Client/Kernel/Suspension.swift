@@ -15,14 +15,11 @@ package final class Suspension {
     private let start = BootClock.now()
     private var settled = RecoveryLog.Entry.none
 
-    /// Stops the kernel from caching names. Errors: notSupported (the masters run an older
-    /// release), tooLarge (the recovery log is incomplete), timedOut.
+    /// Stops the kernel from caching names. Errors: tooLarge (the recovery log is incomplete), timedOut.
     package init(of cache: KernelCache, until end: Instant) throws(FileError) {
         let client = cache.client
         guard client.masters.recovery?.isComplete == true else { throw .tooLarge }
-        let session = try client.masters.session(Deadline(at: end))
-        try client.masters.learnFormat(session, Deadline(at: end))
-        guard session.supports(format: Feature.successions.format) else { throw .notSupported }
+        _ = try client.masters.session(Deadline(at: end))
         self.cache = cache
         cache.allowTTLs(false)
     }

@@ -151,7 +151,7 @@ final class DelegationCache: Sendable {
             let terms = need.flatMap { writeLeases.admit($0, in: session, hasPass: hasPass) }
             if need != nil, terms == nil { return (.masters, need) }
             state.core.placesAhead =
-                !state.writesBack && session.supports(format: Feature.safeDefaults.format)
+                !state.writesBack && session.isUpgraded
             let made = state.core.make(
                 change, at: time, now: now, isRecoverable: isRecoverable, terms: terms)
             if case .later = made { return nil }
@@ -250,7 +250,7 @@ final class DelegationCache: Sendable {
     /// The session, if it may request existing directories and files.
     var grantSession: ClientSession? {
         state.withLock { state in
-            guard let session = state.session, session.supportsGrants, !session.isDead else {
+            guard let session = state.session, !session.isDead else {
                 return nil
             }
             return state.core.isOff ? nil : session
@@ -443,7 +443,7 @@ final class DelegationCache: Sendable {
             let deadline = Deadline(at: end, cancellation: ending)
             let session = try masters.session(deadline)
             // After a failure, the next renewal asks again.
-            try? masters.learnFormat(session, deadline)
+            try? masters.learnUpgrade(session, deadline)
             resume(in: session, files)
         } catch {
             if error == .accessDenied, state.withLock({ $0.session != nil }) {
@@ -523,7 +523,6 @@ final class DelegationCache: Sendable {
     }
     /// Returns delegations in the journal's next batch. Returns false if no batch is pending.
     func journalReturn(of directories: [InodeID], in session: ClientSession) -> Bool {
-        guard session.supportsGrants else { return false }
         return state.withLock { $0.session === session && $0.core.journalReturn(of: directories) }
     }
     func home(of inode: InodeID) -> InodeID? {

@@ -47,7 +47,7 @@ struct DirectoryDelegator: Sendable {
     private func beginLease(
         _ directory: InodeID, for read: GrantPolicy.Read, in session: ClientSession
     ) -> LeaseRequest? {
-        guard session.supportsGrants, !directory.isHistorical,
+        guard !directory.isHistorical,
             delegations.inspect({ $0.holds(directory) }) == false,
             let (names, isWalk) = metadata.grants.policy.withLock({
                 $0.lease(for: directory, read, now: BootClock.now())

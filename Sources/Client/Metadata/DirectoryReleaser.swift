@@ -77,19 +77,11 @@ struct DirectoryReleaser: Sendable {
         let now = BootClock.now()
         let cached = cached.filter { $0.until > now }
         guard let end = cached.map(\.until).max() else { return }
-        if session.supportsGrants {
-            let leases = cached.map {
-                KernelLease(directory: $0.directory, remaining: $0.until - now)
-            }
-            let leader = metadata.grants.leases.noteKernelLeases(until: end)
-            // The masters may not know a new directory yet.
-            for lease in leases {
-                try metadata.commitJournal(.creation(of: lease.directory), deadline)
-            }
-            if try metadata.ask(.downgrade(leases, leader: leader), in: session, deadline) {
-                return
-            }
-        }
+        let leases = cached.map { KernelLease(directory: $0.directory, remaining: $0.until - now) }
+        let leader = metadata.grants.leases.noteKernelLeases(until: end)
+        // The masters may not know a new directory yet.
+        for lease in leases { try metadata.commitJournal(.creation(of: lease.directory), deadline) }
+        if try metadata.ask(.downgrade(leases, leader: leader), in: session, deadline) { return }
         try deadline.pause(end - BootClock.now())
     }
 

@@ -53,7 +53,6 @@ struct FileReleaser: Sendable {
             try files.commitAcknowledged(inodes, deadline)
             // The leader counts a closed file as open until its size is committed.
             files.dropClosed(inodes, isUrgent: true)
-            guard session.supportsGrants else { return }
             var rest = Set(inodes.filter(held.contains) + unknown).sorted()[...]
             while !rest.isEmpty {
                 let page = Array(rest.prefix(Limits.unlocks))

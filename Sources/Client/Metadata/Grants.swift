@@ -126,7 +126,7 @@ package final class Grants: Sendable {
     package func openEnd(of inode: InodeID, datedAt size: UInt64, _ deadline: Deadline)
         throws(FileError) -> UInt64?
     {
-        guard delegations.session?.supports(format: Feature.safeDefaults.format) == true,
+        guard delegations.session?.isUpgraded == true,
             delegations.serves(inode), !holds(.openEnd(isLonger: false), on: inode)
         else { return nil }
         return try open(.end(of: inode, datedAt: size), deadline)

@@ -135,13 +135,7 @@ package final class MetadataClient: Sendable {
     )
         throws(FileError) -> OpenReply
     {
-        do throws(FileError) {
-            return try ask(.open(inode, forWriting: forWriting), in: session, deadline)
-        } catch {
-            // A leader of an older release does not track writers.
-            guard forWriting, error == .notSupported else { throw error }
-            return try ask(.open(inode, forWriting: false), in: session, deadline)
-        }
+        try ask(.open(inode, forWriting: forWriting), in: session, deadline)
     }
     /// Ends one open at the leader. Never blocks.
     package func close(_ inode: InodeID, in session: ClientSession, isUrgent: Bool = false) {

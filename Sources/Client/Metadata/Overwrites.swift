@@ -37,7 +37,7 @@ extension MetadataClient {
     package func announceOverwrite(
         of inode: InodeID, in session: ClientSession, _ deadline: Deadline
     ) throws(FileError) {
-        guard try masters.supports(.safeDefaults, in: session, deadline) else { return }
+        guard try masters.isUpgraded(in: session, deadline) else { return }
         let (entries, now) = (grants.overwrites.entries, BootClock.now())
         let isAnnounced = try entries.wait(deadline) { entries -> Bool? in
             let old = entries[inode]

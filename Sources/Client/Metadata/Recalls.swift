@@ -170,7 +170,7 @@ package final class Recalls: Sendable {
             }
             return true
         } catch {
-            return error == .notSupported
+            return false
         }
     }
 

@@ -79,8 +79,8 @@ final class SnapshotCache: Sendable {
             let query = Query.listings([directory] + others, after: cookie, isWalk: isWalk)
             listings = try masters.ask(query, in: session, deadline)
         } catch {
-            // An older leader lacks the query. It also needs search rights, unlike a listing.
-            if error == .notSupported || error == .accessDenied || session.isDead { return nil }
+            // The query needs search rights, unlike a listing.
+            if error == .accessDenied || session.isDead { return nil }
             throw error
         }
         return state.withLock { state in

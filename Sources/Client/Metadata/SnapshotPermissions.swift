@@ -28,14 +28,10 @@ extension Namespace {
     private func permissions(
         for objects: [SnapshotObject], in scope: UserScope, _ deadline: Deadline
     ) throws(FileError) -> [SnapshotPermission?] {
-        let reply: VolumeReply
-        do throws(FileError) {
-            reply = try metadata.ask(.volume(.permissions(objects, scope)), deadline)
-        } catch {
-            // An older leader has no such conditions.
-            guard error == .notSupported else { throw error }
+        guard try metadata.masters.isUpgraded(deadline) else {
             return objects.map { _ in SnapshotPermission(rights: .all, isUnchanged: true) }
         }
+        let reply = try metadata.ask(.volume(.permissions(objects, scope)), deadline)
         guard case .permissions(let found) = reply, found.count == objects.count else { throw .io }
         return found
     }

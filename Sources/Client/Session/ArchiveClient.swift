@@ -51,11 +51,9 @@ package final class ArchiveClient: Sendable {
             default: throw .unreachable("\(address.network): \(error)")
             }
         }
-        let isServer = connection.peer?.role == .chunkServer
-        guard isServer, connection.version >= Feature.archive.version else {
+        guard connection.peer?.role == .chunkServer else {
             connection.close()
-            throw .unreachable(
-                address.network + (isServer ? " runs an older release" : " is not a chunk server"))
+            throw .unreachable(address.network + " is not a chunk server")
         }
         connections.withLock { $0[address] = connection }
         return connection

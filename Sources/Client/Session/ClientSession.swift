@@ -9,8 +9,8 @@ import Synchronization
 package final class ClientSession: Sendable {
     package let id: SessionID
     private let dead = Atomic<Bool>(false)
-    private let format = Atomic<UInt16>(0)
-    private let askedFormat = Atomic<Bool>(false)
+    private let upgraded = Atomic<Bool>(false)
+    private let askedUpgrade = Atomic<Bool>(false)
     private let alive = Atomic<Int64>(0)
     private let leaseEnd = Atomic<Int64>(0)
     private let fences = Atomic<UInt64>(0)
@@ -36,15 +36,12 @@ package final class ClientSession: Sendable {
         }
     }
 
-    /// Whether all masters support leases and delegations in batches, and delegations of files.
-    package var supportsGrants: Bool {
-        format.load(ordering: .relaxed) >= Feature.fileDelegations.format
-    }
-    package func supports(format: UInt16) -> Bool { self.format.load(ordering: .relaxed) >= format }
-    package var hasAskedFormat: Bool { askedFormat.load(ordering: .acquiring) }
-    func learn(format: UInt16) {
-        self.format.max(format, ordering: .relaxed)
-        askedFormat.store(true, ordering: .releasing)
+    /// Whether the features of the current release are on. It is false until the leader says so.
+    package var isUpgraded: Bool { upgraded.load(ordering: .relaxed) }
+    package var knowsUpgrade: Bool { askedUpgrade.load(ordering: .acquiring) }
+    func learn(_ rules: Rules) {
+        if rules.isUpgraded { upgraded.store(true, ordering: .relaxed) }
+        askedUpgrade.store(true, ordering: .releasing)
     }
 
     /// A version of the fence list that contains its predecessors and the earlier holders of its

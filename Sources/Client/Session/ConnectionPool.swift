@@ -19,21 +19,6 @@ package final class ConnectionPool: Sendable {
     package enum Purpose: Hashable { case reading, writing }
     package typealias Receive = @Sendable (Result<Frame, TransportError>) -> Void
 
-    /// Replaces a request on a connection whose protocol version is below `version`.
-    package struct Fallback {
-        let version: UInt16
-        package let frame: @Sendable () -> Frame
-
-        package init(version: UInt16, frame: @escaping @Sendable () -> Frame) {
-            (self.version, self.frame) = (version, frame)
-        }
-
-        /// An older server closes the connection at an unknown request. It refuses this one.
-        package static func invalidWrite(before feature: Feature) -> Fallback {
-            Fallback(version: feature.version) { Frame(kind: .writeRequest, head: []) }
-        }
-    }
-
     private struct Key: Hashable {
         let server: ServerID
         let address: PeerAddress
@@ -47,7 +32,6 @@ package final class ConnectionPool: Sendable {
         let frame: Frame
         let timeouts: RequestTimeouts
         let isMeasured: Bool
-        let fallback: Fallback?
         let isUrgent: Bool
     }
     /// The state of one connection, guarded by the pool's lock.
@@ -105,7 +89,7 @@ package final class ConnectionPool: Sendable {
     /// Unless it `isUrgent`, the request leaves with the next one to that server.
     package func start(
         _ frame: Frame, to location: DiskLocation, for purpose: Purpose,
-        _ timeouts: RequestTimeouts, isMeasured: Bool = true, fallback: Fallback? = nil,
+        _ timeouts: RequestTimeouts, isMeasured: Bool = true,
         isUrgent: Bool = true, receive: @escaping Receive
     ) {
         let key = Key(server: location.server, address: location.address, purpose: purpose)
@@ -126,7 +110,7 @@ package final class ConnectionPool: Sendable {
             state.lastID += 1
             let request = Request(
                 id: state.lastID, frame: frame, timeouts: timeouts, isMeasured: isMeasured,
-                fallback: fallback, isUrgent: isUrgent)
+                isUrgent: isUrgent)
             let channel = Self.channel(key, &state)
             channel.receivers[request.id] = receive
             return Self.submit(request, to: channel, &state, now)
@@ -261,11 +245,8 @@ package final class ConnectionPool: Sendable {
             }
         case .send(let request, let channel, let connection):
             let (id, since) = (request.id, request.isMeasured ? BootClock.now() : nil)
-            let older = request.fallback.flatMap {
-                connection.version < $0.version ? $0.frame() : nil
-            }
             connection.start(
-                older ?? request.frame, timeout: Self.transportTimeout, isUrgent: request.isUrgent,
+                request.frame, timeout: Self.transportTimeout, isUrgent: request.isUrgent,
                 isLast: { ReadReply.isLast($0) },
                 receive: { self.receive($0, for: id, sentAt: since, on: channel) })
         case .probe(let channel, let connection):

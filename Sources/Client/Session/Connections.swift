@@ -27,14 +27,9 @@ package protocol ServerConnection: AnyObject, Sendable {
 extension PeerConnection: ServerConnection {}
 
 extension Result<any ServerConnection, TransportError> {
-    /// Tests whether a new connection carries large packets, and closes it. An older server cannot
-    /// be tested, so its handshake suffices.
+    /// Tests whether a new connection carries large packets, and closes it.
     func testPath(_ completion: @escaping @Sendable (_ works: Bool) -> Void) {
         guard case .success(let connection) = self else { return completion(false) }
-        guard connection.version >= Feature.pathProbes.version else {
-            connection.close()
-            return completion(true)
-        }
         connection.start(
             PathProbe(.test, server: ServerID(rawValue: 0)).frame(), timeout: Limits.requestTimeout,
             isUrgent: true, isLast: { _ in true },

@@ -84,9 +84,8 @@ extension MasterTarget {
             let connection = try dialer.connect(
                 to: address, expects: { target.isMeant(by: $0) })
             defer { connection.close() }
-            let hasVote = connection.version >= Feature.hostFacts.version
             let request = MetadataRequest(
-                session: .none, query: hasVote ? .admin(.cell(.master)) : .read(.masters))
+                session: .none, query: .admin(.cell(.master)))
             let frame = try connection.call(request.frame(), timeout: Limits.requestTimeout)
             reply = try? MetadataReply(frame)
         } catch {
@@ -94,7 +93,7 @@ extension MasterTarget {
             throw .unreachable("\(error)")
         }
         switch reply {
-        case .masters(let view), .cell(.master(let view)): return view
+        case .cell(.master(let view)): return view
         default: throw .unreachable("\(address.network) does not answer as a master")
         }
     }

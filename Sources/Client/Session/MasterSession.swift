@@ -269,10 +269,9 @@ package final class MasterSession: Sendable {
     /// While the session is pinned, no new one replaces it after its end.
     package func pin(_ isPinned: Bool) { state.withLock { $0.isPinned = isPinned } }
 
-    /// Whether a padded probe returns from the current master. An older one cannot be tested.
+    /// Whether a padded probe returns from the current master.
     package func passesLargePackets() -> Bool {
         guard let connection = state.withLock({ $0.path })?.connection else { return false }
-        guard connection.version >= Feature.pathProbes.version else { return true }
         let probe = PathProbe(.test, server: ServerID(rawValue: 0)).frame()
         let echo = try? connection.call(probe, timeout: Limits.requestTimeout) { false }
         return echo != nil
@@ -290,35 +289,25 @@ package final class MasterSession: Sendable {
         return inodes
     }
 
-    /// Queries the format of the masters' log, which decides what the session may request.
-    package func learnFormat(_ session: ClientSession, _ deadline: Deadline) throws(FileError) {
-        guard !session.supports(format: Feature.newestFormat) else { return }
-        do throws(FileError) {
-            session.learn(format: try ask(.format(), in: session, deadline))
-        } catch {
-            // The leader runs an older release.
-            guard error == .notSupported else { throw error }
-            session.learn(format: Feature.basics.format)
-        }
+    /// Asks the leader whether the features of the current release are on, unless they are.
+    package func learnUpgrade(_ session: ClientSession, _ deadline: Deadline) throws(FileError) {
+        if !session.isUpgraded { session.learn(try ask(.rules(), in: session, deadline)) }
     }
 
-    /// The remover, if all masters can record it.
-    package func recordable(_ remover: Remover?, _ deadline: Deadline) throws(FileError) -> Remover?
-    {
-        guard remover != nil else { return nil }
-        return try supports(.deletedOrigins, deadline) ? remover : nil
-    }
-
-    /// Whether all masters have a feature.
-    package func supports(_ feature: Feature, _ deadline: Deadline) throws(FileError) -> Bool {
-        try supports(feature, in: try session(deadline), deadline)
-    }
-
-    package func supports(_ feature: Feature, in session: ClientSession, _ deadline: Deadline)
+    /// Whether the features of the current release are on. A client without a session always asks.
+    package func isUpgraded(in session: ClientSession? = nil, _ deadline: Deadline)
         throws(FileError) -> Bool
     {
-        if !session.hasAskedFormat { try learnFormat(session, deadline) }
-        return session.supports(format: feature.format)
+        guard let session = session ?? liveSession else {
+            return try ask(.rules(), deadline).isUpgraded
+        }
+        if !session.knowsUpgrade { try learnUpgrade(session, deadline) }
+        return session.isUpgraded
+    }
+
+    /// Whether the master that answered last runs the previous release.
+    package var isLeaderOutdated: Bool {
+        state.withLock { $0.path }?.connection.version == Release.previous.version
     }
 
     /// Updates the membership, so that the client can follow a replacement of all masters (M17).
@@ -341,9 +330,7 @@ extension MasterSession {
     private func exchange(
         _ request: MetadataRequest, _ deadline: Deadline
     ) throws(FileError) -> (reply: MetadataReply, isRepeated: Bool) {
-        var request = request
-        request.isExtended = true
-        var frame = request.frame()
+        let frame = request.frame()
         var retry = RetryPolicy(deadline: deadline.end)
         var overload = retry
         var isRepeated = false
@@ -364,10 +351,8 @@ extension MasterSession {
                 return (.outcome(.sessionDead), isRepeated)
             }
             let (master, connection) = (path.master, path.connection)
-            guard connection.version >= request.version else { throw .notSupported }
-            if request.isExtended != (connection.version >= Feature.parking.version) {
-                request.isExtended.toggle()
-                frame = request.frame()
+            if connection.version < Release.current.version, request.needsUpgrade {
+                throw .notSupported
             }
             let reply: MetadataReply
             let since = BootClock.now()
@@ -416,7 +401,7 @@ extension MasterSession {
         _ timeout: Interval, _ deadline: Deadline
     ) throws(TransportError) -> Frame {
         let (connection, frame) = (path.connection, path.address(frame))
-        guard request.isExtended, case .change = request.body, request.session != .none else {
+        guard case .change = request.body, request.session != .none else {
             return try connection.call(frame, timeout: timeout) { deadline.isCancelled }
         }
         var withdrawnAt: Instant?
@@ -543,7 +528,7 @@ extension MasterSession {
     /// Follows the redirect of a master that does not lead.
     private func follow(_ leader: MasterID?, _ membership: Membership, from path: Path) {
         let (master, now) = (path.master, BootClock.now())
-        let canForward = path.connection.version >= Feature.relay.version && path.leader != leader
+        let canForward = path.leader != leader
         let begun = state.update { state -> LeaderDetour.Route? in
             // Another thread may have followed the same redirect already.
             let isCurrent =

@@ -52,9 +52,6 @@ package final class MountLock: Sendable {
     private func request(in session: ClientSession, _ masters: MasterSession, _ deadline: Deadline)
         throws(FileError) -> SessionID?
     {
-        guard try masters.supports(.directoryLocks, in: session, deadline) else {
-            throw .notSupported
-        }
         while true {
             // No other thread renews a session that is not in use yet.
             _ = try masters.renew(session, deadline)
@@ -77,8 +74,6 @@ extension MountLock.Refusal: CustomStringConvertible {
             "client \(session.rawValue) has an exclusive mount of the directory (see `martlet "
                 + "client list`); its lock ends with its unmount, or about "
                 + "\(Limits.sessionTerm.wholeSeconds) s after its host has failed"
-        case .failed(.notSupported):
-            "the option exclusive needs a newer release on all servers; upgrade them first"
         case .failed(let error):
             "\(SystemCallError("locking the directory of an exclusive mount", code: error.errno))"
         }

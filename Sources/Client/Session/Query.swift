@@ -231,8 +231,8 @@ extension Query {
     package static func statistics() -> Self where Reply == CellStatistics {
         Self(.read(.statistics)) { if case .statistics(let it) = $0 { it } else { nil } }
     }
-    static func format() -> Self where Reply == UInt16 {
-        Self(.read(.format)) { if case .format(let it) = $0 { it } else { nil } }
+    static func rules() -> Self where Reply == Rules {
+        Self(.read(.format)) { if case .format(let it) = $0 { Rules(format: it) } else { nil } }
     }
     package static func membership() -> Self where Reply == Membership {
         Self(.read(.masters)) { if case .masters(let view) = $0 { view.membership } else { nil } }

@@ -142,13 +142,6 @@ public struct MartletError: Error, CustomStringConvertible, Sendable {
         }
     }
 
-    /// The leader or a follower does not support a request yet.
-    package static var olderMasters: MartletError {
-        MartletError(
-            .failed,
-            "a master runs an older release (martlet health names it); upgrade all masters first")
-    }
-
     package static func text(of code: Int32) -> String { String(cString: strerror(code)) }
 }
 

@@ -190,7 +190,7 @@ extension ByteReader {
     /// One that this release does not know ends it: it would not do as the others.
     mutating func readFormat() throws(DecodeError) -> UInt16 {
         let format = try read(UInt16.self)
-        guard format <= Feature.newestFormat else {
+        guard Release.current.rules.includes(format: format) else {
             throw .version("format of the log", found: UInt64(format))
         }
         return format

@@ -116,13 +116,13 @@ package struct MasterState: Sendable {
         case .archive(let step): return apply(step)
         case .skipRestore(let number): return skipRestore(number)
         case .coldBarrier(let volume):
-            return tree.passColdBarrier(of: volume, at: date, format: format)
+            return tree.passColdBarrier(of: volume, at: date, rules: rules)
         case .createGroup(let groupClass, let disks, let old):
             return createGroup(groupClass, on: disks, replacing: old)
         case .endGroup(let group): return endGroup(group)
         case .scheduledSnapshot(let volume, let identity):
             return tree.takeScheduledSnapshot(
-                of: volume, identity: identity, at: date, format: format)
+                of: volume, identity: identity, at: date, rules: rules)
         }
         return .done
     }
@@ -169,7 +169,7 @@ package struct MasterState: Sendable {
         let previous = time
         time = min(max(time + Interval(nanoseconds: 1), command.time), .latest)
         if case .begin = command.action { tree.calendar.absorb(time - previous) }
-        events.advance(to: date, format: format)
+        events.advance(to: date, rules: rules)
     }
 
     /// Ends everything whose deadline has passed, and seals the deletion orders. A session may have
@@ -184,14 +184,14 @@ package struct MasterState: Sendable {
             cluster.note(.restEnded, of: server, &events)
         }
         settings.endMutesAndMasterMaintenance(at: date, &events)
-        if format >= Feature.keyRenewal.format {
-            keys.retainExpired(at: date, format: format, &events)
+        if rules.has(.keyRenewal) {
+            keys.retainExpired(at: date, rules: rules, &events)
         }
         for key in keys.ended(at: date) { revoke(key) }
     }
 
     private mutating func maintainVolumes(_ scope: ExpiryScope?, isShortOfSpace: Bool) {
-        tree.maintain(at: date, format: format, isShortOfSpace: isShortOfSpace, scope: scope) {
+        tree.maintain(at: date, rules: rules, isShortOfSpace: isShortOfSpace, scope: scope) {
             [sessions] in
             SessionCensus(live: sessions.records.map(\.id), lastFenced: sessions.fences.last)
         }
@@ -199,8 +199,8 @@ package struct MasterState: Sendable {
 
     private mutating func begin(_ round: UInt64, _ master: MasterID, after gap: Interval) {
         leader = (round, master)
-        if format >= Feature.logMarks.format { elections.note(slot: applied, time: time) }
-        if format >= Feature.sessionGrace.format {
+        if rules.has(.logMarks) { elections.note(slot: applied, time: time) }
+        if rules.has(.sessionGrace) {
             sessions.extendAll(by: gap, at: time)
         } else {
             sessions.renewAll(at: time)
@@ -209,10 +209,10 @@ package struct MasterState: Sendable {
     }
 
     private mutating func raise(_ new: UInt16) {
-        guard new > format else { return }
-        let isFirst = format < Feature.events.format
+        guard !rules.includes(format: new) else { return }
+        let isFirst = !rules.has(.events)
         settings.raise(format: new)
-        events.advance(to: date, format: new)
+        events.advance(to: date, rules: rules)
         events.note(.format, UInt64(new))
         // Format 0 has no events, so the start of the current leader was not recorded.
         if isFirst, leader.round > 0 { events.note(.leader, UInt64(leader.master.rawValue)) }
@@ -237,7 +237,7 @@ package struct MasterState: Sendable {
         guard step < .zero || step > Limits.clockTolerance else { return }
         keys.postponeDeadlines(by: step)
         settings.postponeDeadlines(by: step)
-        events.advance(to: new, format: format)
+        events.advance(to: new, rules: rules)
         let seconds = UInt64(max(step, step * -1).wholeSeconds)
         events.note(.dateCorrected, seconds, step < .zero ? "back" : "forward")
     }
@@ -267,6 +267,7 @@ package struct MetadataCounts: Hashable, Sendable {
 extension MasterState {
     /// The newest format that the log may contain.
     package var format: UInt16 { settings.facts.format }
+    @inline(__always) package var rules: Rules { Rules(format: format) }
     package var policy: CellPolicy { settings.policy }
     /// The settings, maintenance windows and mutes, with the log time.
     package var cellFacts: CellFacts {

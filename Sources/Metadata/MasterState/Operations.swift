@@ -55,14 +55,14 @@ extension MasterState {
                 guard (try? tree.attributes(of: key.root))?.kind == .directory else {
                     throw Refusal(.badSetting, 0)
                 }
-                try keys.allow(key, at: date, format: format, &events)
+                try keys.allow(key, at: date, rules: rules, &events)
             case .revoke(let name): try revokeKey(named: name)
             case .setGoal(let goal): try settings.setGoal(goal, &events)
             case .setTrashHours(let hours): try settings.setTrashHours(hours, &events)
             case .maintainMaster(let master, let seconds):
                 try settings.setMaintenance(of: master, seconds, at: date, &events)
             case .renewKey(let name, let seconds):
-                try keys.renew(name, seconds, at: date, format: format, &events)
+                try keys.renew(name, seconds, at: date, rules: rules, &events)
             }
             return .done
         } catch {
@@ -130,7 +130,7 @@ extension MasterState {
 
     /// The record that a set must have before it serves, unless its loss was accepted (C30).
     package func requiredNumber(of set: SetID) -> RecordNumber {
-        guard format >= Feature.lostSets.format, let record = cluster.set(set),
+        guard rules.has(.lostSets), let record = cluster.set(set),
             !record.isNumberWaived, !record.configuration.isLost
         else { return .none }
         return record.number
@@ -152,7 +152,7 @@ extension MasterState {
         next.acceptsLoss = true
         let outcome = changeEpoch(next, members.compactMap { cluster.disk($0)?.incarnation })
         guard case .set = outcome else { throw Refusal(.changedSet, set.rawValue) }
-        if format >= Feature.lostSets.format { cluster.waiveNumber(of: set) }
+        if rules.has(.lostSets) { cluster.waiveNumber(of: set) }
         // The column would otherwise look sound once its damage is given up.
         if cluster.set(set)?.isColumn == true { try cluster.noteLostWrites(of: set) }
         events.note(.lossAccepted, set.rawValue)

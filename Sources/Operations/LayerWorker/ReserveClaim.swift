@@ -37,10 +37,7 @@ struct ReserveClaim {
     private func ask(_ bytes: Int, _ deadline: Deadline) throws(FileError) -> Set<ChunkStatus?> {
         let members = data.routes.view(of: target.set)?.locations ?? []
         let request = ReserveRequest(chunk: target.chunk, bytes: UInt32(clamping: bytes)).frame()
-        let fallback = ConnectionPool.Fallback.invalidWrite(before: .spaceReserve)
-        let calls = members.map {
-            ReplicaCall(request, to: $0, isMeasured: false, fallback: fallback)
-        }
+        let calls = members.map { ReplicaCall(request, to: $0, isMeasured: false) }
         let replies = try data.pool.write(calls, BlockSource.fetchTimeouts, until: deadline)
         return Set(replies.map { $0?.status })
     }

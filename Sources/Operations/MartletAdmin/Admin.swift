@@ -57,20 +57,6 @@ package struct Admin: SetSource, Sendable {
         return try attempt(what, body)
     }
 
-    /// Returns nil if the leader runs an older release that does not support the request.
-    package func ifSupported<Value>(
-        _ what: String, _ body: () throws(FileError) -> Value
-    ) throws(MartletError) -> Value? {
-        try request(what) { () throws(FileError) -> Value? in
-            do throws(FileError) {
-                return try body()
-            } catch {
-                guard error == .notSupported else { throw error }
-                return nil
-            }
-        }
-    }
-
     package func status(_ what: String = "status") throws(MartletError) -> CellStatus {
         try request(what) { () throws(FileError) in try fileSystem.admin.status(cancellation) }
     }
@@ -83,10 +69,10 @@ package struct Admin: SetSource, Sendable {
         try request(what) { () throws(FileError) in try fileSystem.admin.clients(cancellation) }
     }
 
-    /// Every client's key, address and faults; empty if the leader runs an older release.
+    /// Every client's key, address and faults.
     package func clientDetails() throws(MartletError) -> [ClientDetail] {
         var all: [ClientDetail] = []
-        while case .clients(let page)? = try reply(to: .clients(after: all.last?.session ?? .none)),
+        while case .clients(let page) = try reply(to: .clients(after: all.last?.session ?? .none)),
             !page.isEmpty
         {
             all += page
@@ -104,12 +90,10 @@ package struct Admin: SetSource, Sendable {
         try request("facts") { () throws(FileError) in try fileSystem.admin.facts(cancellation) }
     }
 
-    /// Nil if the leader runs an older release.
-    package func reply(
-        to query: CellQuery, _ what: String = "diagnostics"
-    ) throws(MartletError) -> CellReply? {
-        try ifSupported(what) { () throws(FileError) in
-            try fileSystem.admin.query(query, cancellation)
+    package func reply(to query: CellQuery, _ what: String = "diagnostics") throws(MartletError)
+        -> CellReply
+    {
+        try request(what) { () throws(FileError) in try fileSystem.admin.query(query, cancellation)
         }
     }
 
@@ -119,10 +103,10 @@ package struct Admin: SetSource, Sendable {
         }
     }
 
-    /// The state of the cell with the selected sets. A leader of an older release sends all sets.
+    /// The state of the cell with the selected sets.
     package func overview(with selections: [SetSelection]) throws(MartletError) -> CellOverview {
-        guard case .summary(let summary)? = try reply(to: .summary, "status") else {
-            return try overview()
+        guard case .summary(let summary) = try reply(to: .summary, "status") else {
+            throw MartletError(file: .io, "status")
         }
         return try overview(try status(), .summary(summary)).loading(selections, from: self)
     }
@@ -155,24 +139,38 @@ package struct Admin: SetSource, Sendable {
         return overview
     }
 
-    /// Empty if the leader runs an older release.
     func storage() throws(MartletError) -> StorageFacts {
-        if case .storage(let facts) = try reply(to: .storage) { facts } else { StorageFacts() }
+        guard case .storage(let facts) = try reply(to: .storage) else {
+            throw MartletError(file: .io, "storage")
+        }
+        return facts
     }
 
-    /// Nil if the leader runs an older release.
-    package func hosts() throws(MartletError) -> HostFacts? {
-        if case .hosts(let hosts) = try reply(to: .hosts) { hosts } else { nil }
+    /// A leader of the previous release does not know that it is outdated, so this adds it.
+    package func hosts(of overview: CellOverview) throws(MartletError) -> HostFacts {
+        guard case .hosts(var hosts) = try reply(to: .hosts) else {
+            throw MartletError(file: .io, "hosts")
+        }
+        if fileSystem.masters.isLeaderOutdated,
+            let leader = overview.status.masters.first(where: \.isLeader)
+        {
+            hosts.releases.append(
+                OlderRelease(
+                    role: .master, node: UInt64(leader.id.rawValue),
+                    version: Release.previous.version,
+                    origin: "the leader, which cannot name the others"))
+        }
+        return hosts
     }
 
     private func diagnostics() throws(MartletError) -> CellDiagnostics {
         guard case .diagnostics(var diagnostics) = try reply(to: .diagnostics) else {
-            return CellDiagnostics()
+            throw MartletError(file: .io, "diagnostics")
         }
-        let mirrors = try ifSupported("mirrors") { () throws(FileError) in
+        let mirrors = try request("mirrors") { () throws(FileError) in
             try fileSystem.ask(.staleMirrors, cancellation)
         }
-        if case .volumeDetails(let stale, _, _, _)? = mirrors { diagnostics.staleMirrors = stale }
+        if case .volumeDetails(let stale, _, _, _) = mirrors { diagnostics.staleMirrors = stale }
         return diagnostics
     }
 
@@ -184,11 +182,13 @@ package struct Admin: SetSource, Sendable {
         do throws(FileError) {
             refusal = try fileSystem.admin.operate(operation)
         } catch {
-            throw error == .notSupported ? .olderMasters : MartletError(file: error, what)
+            guard error == .notSupported else { throw MartletError(file: error, what) }
+            var overview = try overview(with: [])
+            overview.hosts = try hosts(of: overview)
+            throw MartletError(.refusedAsUnsafe, "\(what): \(overview.upgradeRemedy)")
         }
         guard let refusal else { return }
-        let text = refusal.text(naming: try? fileSystem.admin.status().servers)
-        throw MartletError(.refusedAsUnsafe, "\(what): \(text)")
+        throw MartletError(.refusedAsUnsafe, "\(what): \(refusal)")
     }
 
     /// Performs an operation on all of the servers, or on none.

@@ -30,15 +30,10 @@ struct HeldClaim {
     }
 
     private func submit(_ claim: VolumeClaim?) throws(FileError) -> Refusal? {
-        do throws(FileError) {
-            switch try fileSystem.submit(.claim(claim)) {
-            case .done: return nil
-            case .refused(let refusal): return refusal
-            default: throw .io
-            }
-        } catch {
-            guard error == .notSupported else { throw error }
-            return nil
+        switch try fileSystem.submit(.claim(claim)) {
+        case .done: return nil
+        case .refused(let refusal): return refusal
+        default: throw .io
         }
     }
 

@@ -15,8 +15,6 @@ package import Wire
 package struct VolumeService: Sendable {
     package struct Listing: Sendable {
         package var volumes: [VolumeStatus] = []
-        /// The cell has had a volume, and refuses older releases.
-        package var isEnabled = false
         /// The hard link that cancelled the last conversion.
         package var conflict: [UInt8]?
     }
@@ -44,28 +42,18 @@ package struct VolumeService: Sendable {
     // MARK: Queries
 
     func ask(_ query: VolumeQuery, _ what: String) throws(MartletError) -> VolumeReply {
-        do throws(FileError) {
-            return try fileSystem.ask(query, cancellation)
-        } catch {
-            throw error == .notSupported ? .olderMasters : MartletError(file: error, what)
-        }
+        try attempt(what) { () throws(FileError) in try fileSystem.ask(query, cancellation) }
     }
 
-    /// The log format of the cell.
-    func format(_ what: String) throws(MartletError) -> UInt16 {
-        try attempt(what) { () throws(FileError) in try fileSystem.admin.facts().format }
+    func isUpgraded() throws(FileError) -> Bool {
+        try fileSystem.masters.isUpgraded(Deadline(fileSystem.timeout, cancellation))
     }
 
-    /// Sends `older` to a leader that does not know `query`.
-    private func ask(_ query: VolumeQuery, or older: VolumeQuery, _ what: String)
-        throws(MartletError) -> VolumeReply
-    {
-        do throws(FileError) {
-            return try fileSystem.ask(query, cancellation)
-        } catch {
-            guard error == .notSupported else { throw MartletError(file: error, what) }
-            return try ask(older, what)
-        }
+    private func listing(_ query: VolumeQuery) throws(MartletError) -> (Listing, next: VolumeID?) {
+        guard
+            case .volumeDetails(let page, let next, _, let conflict) = try ask(query, "volume list")
+        else { throw MartletError(file: .io, "volume list") }
+        return (Listing(volumes: page, conflict: conflict), next)
     }
 
     /// The volumes with IDs from `first` on; with `isOnePage`, at least the first of them.
@@ -73,13 +61,9 @@ package struct VolumeService: Sendable {
         var listing = Listing()
         var cursor: VolumeID? = VolumeID(rawValue: first - 1)
         while let last = cursor, listing.volumes.isEmpty || !isOnePage {
-            switch try ask(.volumeDetails(after: last), or: .volumes(after: last), "volume list") {
-            case .volumes(let page, let next, let isEnabled, let conflict),
-                .volumeDetails(let page, let next, let isEnabled, let conflict):
-                listing.volumes += page.filter { $0.volume.state != .removed }
-                (cursor, listing.isEnabled, listing.conflict) = (next, isEnabled, conflict)
-            default: throw MartletError(file: .io, "volume list")
-            }
+            let (page, next) = try self.listing(.volumeDetails(after: last))
+            listing.volumes += page.volumes.filter { $0.volume.state != .removed }
+            (cursor, listing.conflict) = (next, page.conflict)
         }
         return listing
     }
@@ -88,13 +72,7 @@ package struct VolumeService: Sendable {
 
     /// The listing for one directory: its volume, and the link that cancelled its creation.
     package func list(at root: InodeID) throws(MartletError) -> Listing {
-        let reply = try ask(.volumeAt(root), or: .volumes(after: .none), "volume list")
-        if case .volumeDetails(let found, _, let isEnabled, let conflict) = reply {
-            return Listing(volumes: found, isEnabled: isEnabled, conflict: conflict)
-        }
-        var listing = try list()
-        listing.volumes.removeAll { $0.volume.root != root }
-        return listing
+        try listing(.volumeAt(root)).0
     }
 
     package func status(of id: VolumeID) throws(MartletError) -> VolumeStatus? {
@@ -102,28 +80,22 @@ package struct VolumeService: Sendable {
         return try list(from: id.rawValue, isOnePage: true).volumes.first { $0.volume.id == id }
     }
 
-    /// Nil if the leader runs an older release.
-    package func storage(of volumes: [VolumeID]) throws(MartletError) -> StorageReport? {
-        var report: StorageReport?
-        for page in volumes.isEmpty ? [[]] : volumes.batches(of: VolumeQuery.page) {
-            do throws(FileError) {
-                guard case .storage(var next) = try fileSystem.ask(.storage(page), cancellation)
-                else {
-                    throw .io
-                }
-                next.volumes = (report?.volumes ?? []) + next.volumes
-                report = next
-            } catch {
-                guard error == .notSupported else { throw MartletError(file: error, "volume list") }
-                return nil
+    package func storage(of volumes: [VolumeID]) throws(MartletError) -> StorageReport {
+        func page(_ volumes: [VolumeID]) throws(MartletError) -> StorageReport {
+            guard case .storage(let report) = try ask(.storage(volumes), "volume list") else {
+                throw MartletError(file: .io, "volume list")
             }
+            return report
         }
+        let batches = volumes.batches(of: VolumeQuery.page)
+        var report = try page(batches.first ?? [])
+        for batch in batches.dropFirst() { report.volumes += try page(batch).volumes }
         return report
     }
 
-    /// The volume's own options. Those of a cell of an older release are empty.
+    /// The volume's own options.
     package func storageOptions(of volume: VolumeStatus) throws(MartletError) -> StorageOptions {
-        try storage(of: [volume.volume.id])?.volumes.first?.options ?? StorageOptions()
+        try storage(of: [volume.volume.id]).volumes.first?.options ?? StorageOptions()
     }
 
     package func resolve(_ path: RemotePath, followLast: Bool = true) throws(MartletError)
@@ -148,10 +120,9 @@ package struct VolumeService: Sendable {
 
     private func allSnapshots(of volume: VolumeStatus) throws(MartletError) -> [VolumeSnapshot] {
         let id = volume.volume.id
-        switch try ask(.snapshotDetails(id), or: .snapshots(id), volume.path.name) {
-        case .snapshots(let all), .snapshotDetails(let all): return all
-        default: throw MartletError(file: .io, volume.path.name)
-        }
+        guard case .snapshotDetails(let all) = try ask(.snapshotDetails(id), volume.path.name)
+        else { throw MartletError(file: .io, volume.path.name) }
+        return all
     }
 
     /// The snapshots of a volume without the temporary ones, oldest first.
@@ -209,9 +180,8 @@ package struct VolumeService: Sendable {
         let isUnknown = refusal.cause == .unknownVolume || refusal.cause == .unknownSnapshot
         let note =
             refusal.cause == .metadataLimit ? "; the snapshots of enclosing volumes count too" : ""
-        let text = refusal.text(naming: try? fileSystem.admin.status().servers)
         var error = MartletError(
-            isUnknown ? .notFound : .refusedAsUnsafe, "\(what): \(text)\(note)")
+            isUnknown ? .notFound : .refusedAsUnsafe, "\(what): \(refusal)\(note)")
         error.refusal = refusal.cause
         return error
     }
@@ -225,7 +195,7 @@ package struct VolumeService: Sendable {
             }
         } catch {
             if error == .quota, case .snapshot = change { return Refusal(.metadataLimit, 0) }
-            throw error == .notSupported ? .olderMasters : MartletError(file: error, what)
+            throw MartletError(file: error, what)
         }
     }
 
@@ -240,19 +210,12 @@ package struct VolumeService: Sendable {
         return taken
     }
 
-    /// Lists a temporary snapshot under a name. With masters that cannot, it takes a manual one.
+    /// Lists a temporary snapshot under a name.
     func keep(
         _ temporary: VolumeSnapshot, of volume: VolumeStatus, as name: String,
         origin: VolumeSnapshot.Origin = .init(.manual), identity: UInt64 = Host.random()
     ) throws(MartletError) -> VolumeSnapshot {
         let what = "snapshot '\(name)' of \(volume.path.name)"
-        guard try format(what) >= Feature.deletedOrigins.format else {
-            if origin.time != nil {
-                Warnings.report("\(what) loses its time and kind: upgrade the masters of its cell")
-            }
-            try perform(.removeSnapshot(temporary.id), what)
-            return try takeSnapshot(name, of: volume, identity: identity)
-        }
         try perform(.keepSnapshot(temporary.id, name: name, origin, identity: identity), what)
         return try snapshot(name, of: volume)
     }

@@ -18,10 +18,9 @@ private final class Reader {
 
     /// Each of `overwrites` becomes an extent of its own.
     init(
-        isCompressible: Bool = false, overwrites: [Range<Int>] = [],
-        versions: ClosedRange<UInt16> = Hello.versions
+        isCompressible: Bool = false, overwrites: [Range<Int>] = []
     ) throws {
-        cell = try FakeCell(versions: versions)
+        cell = try FakeCell()
         var random = SeededRandom(seed: 1)
         func noise(_ count: Int) -> [UInt8] {
             (0..<count / 8 + 1).map { _ in random.next() }.withUnsafeBytes { Array($0[..<count]) }
@@ -123,11 +122,4 @@ private final class Reader {
         #expect(throws: FileError.io) { try reader.expect(at: 2 * block + 8 * page) }
     }
 
-    @Test("A server of protocol version 5 is asked for whole blocks")
-    func olderServer() throws {
-        let reader = try Reader(versions: Hello.versions.lowerBound...Feature.clientKeys.version)
-        try reader.expect(at: block + 5 * page)
-        try reader.expect(at: block)
-        #expect(reader.pageReplies.isEmpty && reader.blockReads == 1)
-    }
 }

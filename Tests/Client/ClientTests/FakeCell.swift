@@ -148,7 +148,7 @@ final class FakeCell: Sendable {
         return path
     }()
 
-    init(versions: ClosedRange<UInt16> = Hello.versions) throws {
+    init() throws {
         let prefix = "\(Self.folder)/\(UInt64.random(in: 0 ... .max))"
         let cell = CellID(high: 1, low: 2)
         let key = CellKey(bytes: [UInt8](repeating: 7, count: 32))!
@@ -165,7 +165,7 @@ final class FakeCell: Sendable {
             return try Listener.open(
                 network: "", socket: "\(prefix)-\(name)",
                 credentials: Credentials(
-                    identity: identity, keys: KeyRing(key), versions: versions),
+                    identity: identity, keys: KeyRing(key)),
                 owner: server, counters: TransportCounters(), on: loop)
         }
         var listeners = [try listen("master", .master, 1) { $0.master($1) }]

@@ -10,7 +10,7 @@ import Testing
     private let writer: SessionID
 
     init() {
-        cell.expect(.done, .raise(format: Feature.safeDefaults.format))
+        cell.expect(.done, .raise(format: 6))
         writer = cell.session
     }
 

@@ -9,7 +9,7 @@ extension Cell {
     /// A cell whose archive has one checkpoint.
     fileprivate static func archived() -> Cell {
         var cell = Cell()
-        cell.expect(.done, .raise(format: Feature.archive.format))
+        cell.expect(.done, .raise(format: 4))
         cell.expect(.done, .archive(.start))
         cell.storeCheckpoint()
         return cell
@@ -56,7 +56,7 @@ extension Cell {
         }
         let log = Command.Action.archive(.allocate(ArchivePlace(first: 1), in: cell.sets[2]))
         #expect(apply(log) == .conflict)
-        #expect(apply(.raise(format: Feature.largeCheckpoints.format)) == .done)
+        #expect(apply(.raise(format: 5)) == .done)
         #expect(apply(log) == .done)
         let loaded = try decode(encode(state))
         #expect(loaded.archive.chunks.count == 16_402 && loaded.digest() == state.digest())

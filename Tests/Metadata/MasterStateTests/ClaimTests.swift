@@ -9,7 +9,7 @@ extension VolumeCell {
     /// A cell whose log has the newest format.
     static func upgraded(_ configure: (inout VolumeSettings) -> Void = { _ in }) -> VolumeCell {
         var volume = VolumeCell(configure)
-        volume.cell.expect(.done, .raise(format: Feature.newestFormat))
+        volume.cell.expect(.done, .raise(format: Release.current.format))
         return volume
     }
     fileprivate mutating func claim(_ claim: VolumeClaim?) -> Outcome {

@@ -45,7 +45,7 @@ extension Cell {
 }
 
 @Suite struct ConversionTests {
-    private var cell = Cell(withFormat: Feature.newestFormat)
+    private var cell = Cell(withFormat: Release.current.format)
     private var tree: FileTree { cell.metadata.tree }
 
     @Test("An empty directory becomes a volume, and an ordinary directory again, in one entry")
@@ -109,7 +109,7 @@ extension Cell {
 
     @Test(
         "From log format 4 on, a key below a volume gets its lease during the walk of a removal",
-        arguments: [Feature.volumes.format, Feature.newestFormat])
+        arguments: [3, Release.current.format])
     mutating func leaseDuringRemoval(format: UInt16) {
         cell = Cell(withFormat: format)
         let (directory, outside) = (cell.filledDirectory("v"), cell.filledDirectory("outside"))
@@ -127,20 +127,20 @@ extension Cell {
         cell.enter(ClientKey(id: 6, name: "reader", root: directory.sub, isReadOnly: true))
         cell.fails(.readOnly, acquire)
         cell.enter(ClientKey(id: 7, name: "writer", root: directory.sub))
-        guard format > Feature.volumes.format else { return cell.fails(.stale, acquire) }
+        guard format > 3 else { return cell.fails(.stale, acquire) }
         cell.succeeds(acquire)
         #expect(tree.leases(within: id).map(\.session) == [cell.session])
     }
 
     @Test("A conversion of log format 3 runs alone, even after an upgrade and a checkpoint")
     mutating func upgrade() throws {
-        cell = Cell(withFormat: Feature.volumes.format)
+        cell = Cell(withFormat: 3)
         let (old, new) = (cell.filledDirectory("old"), cell.create("new", .directory))
         cell.succeeds(.link(old.file, parent: .root, name: [1]))
         cell.succeeds(.delegate([old.sub], names: 9))
         cell.beginVolume(old.root)
         cell.runConversions()
-        cell.expect(.done, .raise(format: Feature.newestFormat))
+        cell.expect(.done, .raise(format: Release.current.format))
         try cell.reloadCheckpoint()
         #expect(cell.change(.volume(.create(new))) == .refused(Refusal(.conversionOpen, 0)))
         cell.succeeds(.unlock([.names(of: old.sub)]))
@@ -196,7 +196,7 @@ private struct ConversionModel {
         var entry: DirectoryEntry
     }
     var random: SeededRandom
-    var cell = Cell(withFormat: Feature.newestFormat)
+    var cell = Cell(withFormat: Release.current.format)
     var links: [Link] = []
     var delegated: Set<InodeID> = []
     var tree: FileTree { cell.metadata.tree }

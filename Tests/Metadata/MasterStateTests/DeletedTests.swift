@@ -11,7 +11,7 @@ private struct DeletedCell {
     var tree: FileTree { cell.metadata.tree }
 
     init(
-        format: UInt16 = Feature.newestFormat,
+        format: UInt16 = Release.current.format,
         _ configure: (inout VolumeSettings) -> Void = { _ in }
     ) {
         cell.expect(.done, .raise(format: format))
@@ -28,7 +28,7 @@ private struct DeletedCell {
     mutating func settle(isShortOfSpace: Bool = false) {
         while tree.hasSteps
             || tree.hasExpired(
-                at: cell.now, format: cell.metadata.format, isShortOfSpace: isShortOfSpace)
+                at: cell.now, rules: cell.metadata.rules, isShortOfSpace: isShortOfSpace)
         {
             cell.expect(.done, .maintainVolumes(isShortOfSpace: isShortOfSpace))
         }
@@ -87,7 +87,7 @@ private struct DeletedCell {
     mutating func restore(
         _ path: String, to target: String? = nil, _ scope: UserScope = UserScope()
     ) throws -> FileError? {
-        let all = entries(DeletedAccess(tree, format: cell.metadata.format))
+        let all = entries(DeletedAccess(tree, rules: cell.metadata.rules))
         let row = try #require(all.last { $0.file.path.dropFirst().elementsEqual(path.utf8) })
         let (parent, name) = place(target ?? path)
         var change = Undeletion(.deleted(row.file.key), parent: parent, name: name)
@@ -127,7 +127,7 @@ private struct DeletedCell {
 
     @Test(
         "A key gets only what was in its tree",
-        arguments: [Feature.volumes.format, Feature.newestFormat])
+        arguments: [3, Release.current.format])
     func movedDirectory(format: UInt16) throws {
         var own = DeletedCell(format: format)
         for path in ["v/project", "v/tenant", "v/tenant/a", "v/tenant/a/b"] {
@@ -140,7 +140,7 @@ private struct DeletedCell {
                 == .done)
         own.make("v/tenant/project/new")
         own.remove("v/tenant/a/b/f")
-        own.cell.expect(.done, .raise(format: Feature.newestFormat))
+        own.cell.expect(.done, .raise(format: Release.current.format))
         own.settle()
         own.remove("v/tenant/a/b")
         var whole = own
@@ -293,7 +293,7 @@ private struct DeletedCell {
 
     @Test(
         "A file restored into another volume moves to its goal",
-        arguments: [Feature.volumes.format, Feature.newestFormat])
+        arguments: [3, Release.current.format])
     func goal(format: UInt16) {
         var own = DeletedCell(format: format)
         own.addVolume("safe") { $0.goal = 5 }
@@ -304,9 +304,9 @@ private struct DeletedCell {
         func isMoving() -> [Bool] {
             own.tree.goalShortfalls(from: 0, cellGoal: 3) { _ in 0 }.files.map(\.isMoving)
         }
-        if format == Feature.volumes.format {
+        if format == 3 {
             #expect(isMoving() == [false])
-            own.cell.expect(.done, .raise(format: Feature.newestFormat))
+            own.cell.expect(.done, .raise(format: Release.current.format))
             own.cell.succeeds(.volume(.reapplyGoal(VolumeID(rawValue: 2))))
         }
         #expect(isMoving() == [true])

@@ -8,7 +8,7 @@ import Testing
 extension VolumeCell {
     /// Raises the log format, and creates the volume with number 2.
     fileprivate mutating func addVolume(in parent: InodeID) -> (id: VolumeID, root: InodeID) {
-        cell.expect(.done, .raise(format: Feature.footprints.format))
+        cell.expect(.done, .raise(format: 4))
         let root = cell.create("second", in: parent, .directory)
         cell.succeeds(.volume(.create(root)))
         settle()

@@ -20,7 +20,7 @@ extension Cell {
     /// In the newest format.
     fileprivate static func new() -> Cell {
         var cell = Cell()
-        cell.expect(.done, .raise(format: Feature.newestFormat))
+        cell.expect(.done, .raise(format: Release.current.format))
         return cell
     }
 }

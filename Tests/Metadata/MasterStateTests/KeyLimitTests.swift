@@ -17,7 +17,7 @@ import Testing
 
     @Test("A full table has room for a token, and survives a checkpoint")
     func full() throws {
-        var state = state(format: Feature.keyLists.format)
+        var state = state(format: 4)
         for id in 1...ClientKey.limit { _ = state.run(allow(id)) }
         #expect(state.run(allow(20_000, sealed: [1])) == .done)
         var loaded = try decode(encode(state))
@@ -32,14 +32,14 @@ import Testing
 
     @Test("A log of format 3 keeps its limit")
     func olderFormat() {
-        var state = state(format: Feature.volumes.format)
+        var state = state(format: 3)
         for id in 1...ClientKey.bound { _ = state.run(allow(id)) }
         #expect(state.run(allow(2_000, sealed: [1])) == .refused(Refusal(.tooManyKeys, 1_024)))
     }
 
     @Test("More than 1,024 keys that expire together stay renewable")
     func expiry() throws {
-        var state = state(format: Feature.keyLists.format)
+        var state = state(format: 4)
         for id in 1...1_100 { _ = state.run(allow(id, until: .zero + .seconds(5))) }
         #expect(state.run(.operate(.renewKey("k2", seconds: 60))) == .done)
         _ = state.run(.tick, at: 5)

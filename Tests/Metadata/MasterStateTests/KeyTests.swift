@@ -8,7 +8,7 @@ extension Cell {
     /// A cell in which there can be keys.
     static func withKeys() -> Cell {
         var cell = Cell.withJournals()
-        cell.expect(.done, .raise(format: Feature.newestFormat))
+        cell.expect(.done, .raise(format: Release.current.format))
         return cell
     }
     /// Goes on as a client with a new key.

@@ -17,7 +17,7 @@ private struct Tenants {
     var leader = JobLeader()
     var tree: FileTree { cell.metadata.tree }
 
-    init() { cell.expect(.done, .raise(format: Feature.newestFormat)) }
+    init() { cell.expect(.done, .raise(format: Release.current.format)) }
 
     /// Adds a volume with files of 100 bytes.
     mutating func add(_ name: String, files: Int, set: Int = 0) -> Tenant {

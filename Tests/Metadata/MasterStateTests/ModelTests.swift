@@ -33,7 +33,7 @@ private struct Workload {
     /// From some moment on the log has the newest format.
     private mutating func mayRaise() {
         if random.chance(1, of: 200) {
-            cell.expect(.done, .raise(format: Feature.newestFormat))
+            cell.expect(.done, .raise(format: Release.current.format))
         }
     }
 
@@ -78,7 +78,7 @@ private struct Workload {
     }
 
     private mutating func change() -> Change {
-        if cell.metadata.format >= Feature.publications.format, random.chance(1, of: 4) {
+        if cell.metadata.format >= 4, random.chance(1, of: 4) {
             return publication()
         }
         switch random.below(20) {

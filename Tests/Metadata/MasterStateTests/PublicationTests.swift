@@ -32,7 +32,7 @@ extension VolumeCell {
     fileprivate static func current(_ configure: (inout VolumeSettings) -> Void = { _ in }) -> Self
     {
         var volume = VolumeCell(configure)
-        volume.cell.expect(.done, .raise(format: Feature.newestFormat))
+        volume.cell.expect(.done, .raise(format: Release.current.format))
         return volume
     }
     fileprivate mutating func nameless(in parent: InodeID? = nil) -> InodeID {
@@ -117,7 +117,7 @@ extension VolumeCell {
     @Test("A change raises a ctime that a journal has set to that change's log time")
     func equalTimes() throws {
         var cell = Cell.withJournals()
-        cell.expect(.done, .raise(format: Feature.newestFormat))
+        cell.expect(.done, .raise(format: Release.current.format))
         let file = cell.create("file", in: try cell.held("own").inode)
         let (ahead, mark) = (
             cell.now + .seconds(1),

@@ -17,7 +17,7 @@ extension VolumeCell {
         for _ in VolumeSnapshot.Kind.scheduled {
             cell.expect(.done, .scheduledSnapshot(id, identity: 1))
         }
-        if tree.hasExpired(at: cell.now, format: cell.metadata.format, isShortOfSpace: false) {
+        if tree.hasExpired(at: cell.now, rules: cell.metadata.rules, isShortOfSpace: false) {
             cell.expect(.done, .maintainVolumes(isShortOfSpace: false))
         }
     }
@@ -53,7 +53,7 @@ struct RetentionTests {
     @Test("A schedule follows a corrected date, which checkpoints keep (M23)")
     func correctedDate() throws {
         var volume = VolumeCell.upgraded { $0.hourly = 5 }
-        volume.cell.expect(.done, .raise(format: Feature.correctedDates.format))
+        volume.cell.expect(.done, .raise(format: 5))
         volume.pass(hours: 30)
         volume.cell.expect(.done, .correctDate(.zero + .seconds(60)))
         volume.pass(hours: 1)

@@ -135,7 +135,7 @@ func terms() {
 
 @Test(
     "From format 4, a silent session ends despite elections, but outages do not count (M14)",
-    arguments: [Feature.volumes.format, Feature.sessionGrace.format])
+    arguments: [3, 4])
 func termsAcrossElections(format: UInt16) {
     var cell = Cell()
     cell.expect(.done, .raise(format: format))
@@ -148,7 +148,7 @@ func termsAcrossElections(format: UInt16) {
         _ = cell.run(.tick, at: now)
         alive.append(cell.metadata.sessions.contains(cell.session))
     }
-    #expect(alive == [true, true, true, format < Feature.sessionGrace.format])
+    #expect(alive == [true, true, true, format < 4])
     cell.expectEqualTwins()
 }
 

@@ -13,7 +13,7 @@ private let stranger = UserScope(user: 12, groups: [12])
 extension VolumeCell {
     fileprivate static func upgraded() -> Self {
         var volume = VolumeCell()
-        volume.cell.expect(.done, .raise(format: Feature.newestFormat))
+        volume.cell.expect(.done, .raise(format: Release.current.format))
         return volume
     }
     fileprivate mutating func directory(

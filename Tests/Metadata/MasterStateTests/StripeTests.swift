@@ -17,7 +17,7 @@ private struct CodedVolume {
     var base: ChunkLayer? { try? volume.tree.chain(of: file, index: 0).layers.last }
 
     init() {
-        volume.cell.expect(.done, .raise(format: Feature.coding.format))
+        volume.cell.expect(.done, .raise(format: 5))
         for (number, host) in [(4, "a"), (5, "b"), (6, "c"), (7, "a")] as [(UInt64, String)] {
             let server = ServerID(rawValue: number)
             let address = PeerAddress(

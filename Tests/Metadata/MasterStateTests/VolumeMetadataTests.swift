@@ -249,7 +249,7 @@ struct VolumeMetadataTests {
             for index in 0..<count { _ = volume.cell.unlink("\(index)", in: root) }
             volume.cell.succeeds(.volume(.removeSnapshot(volume.tree.snapshots.all(of: id)[0].id)))
         }
-        let access = DeletedAccess(volume.tree, format: Feature.newestFormat)
+        let access = DeletedAccess(volume.tree, rules: Release.current.rules)
         let page = access.entries(at: Array("/neighbour".utf8), from: .first)
         #expect(page.entries.count == 2 && page.next == nil)
         volume.cell.now = volume.cell.now + .seconds(86_401)
@@ -277,9 +277,9 @@ struct VolumeMetadataTests {
         volume.cell.succeeds(.create(nameless))
         let first = volume.cell.create("f", in: volume.root)
         _ = volume.cell.unlink("f", in: volume.root, holders: [session])
-        volume.cell.expect(.done, .raise(format: Feature.quotaRetries.format - 1))
+        volume.cell.expect(.done, .raise(format: 4))
         volume.cell.fails(.quota, volume.newFile())
-        volume.cell.expect(.done, .raise(format: Feature.quotaRetries.format))
+        volume.cell.expect(.done, .raise(format: 5))
         #expect(volume.cell.change(volume.newFile()) == .retry)
         volume.cell.succeeds(.releaseOrphans([first]))
         volume.cell.create("g", in: volume.root)

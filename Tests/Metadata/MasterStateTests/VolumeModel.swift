@@ -31,7 +31,7 @@ struct VolumeModel {
     init(seed: UInt64) {
         random = SeededRandom(seed: seed)
         cell.expect(
-            .done, .raise(format: seed % 3 == 0 ? Feature.volumes.format : Feature.newestFormat))
+            .done, .raise(format: seed % 3 == 0 ? 3 : Release.current.format))
         let top = cell.create("top", .directory)
         for _ in 0..<40 { changeNames() }
         cell.succeeds(.volume(.create(top)))
@@ -110,7 +110,7 @@ struct VolumeModel {
     }
 
     mutating func step() {
-        let isCurrent = cell.metadata.format >= Feature.publications.format
+        let isCurrent = cell.metadata.format >= 4
         switch random.below(isCurrent ? 23 : 20) {
         case 20...: publish()
         case 0..<8: changeNames()
@@ -256,7 +256,7 @@ struct VolumeModel {
     var deletedFiles: [DeletedFile] {
         var (files, next) = ([DeletedFile](), DeletedKey?.some(.first))
         while let first = next {
-            let page = DeletedAccess(tree, format: cell.metadata.format).entries(
+            let page = DeletedAccess(tree, rules: cell.metadata.rules).entries(
                 at: [], from: first)
             (files, next) = (
                 files + page.entries.filter { $0.state != .restored }.map(\.file), page.next
@@ -337,6 +337,6 @@ struct VolumeModel {
         repeat {
             maintain()
         } while tree.hasSteps
-            || tree.hasExpired(at: cell.now, format: cell.metadata.format, isShortOfSpace: false)
+            || tree.hasExpired(at: cell.now, rules: cell.metadata.rules, isShortOfSpace: false)
     }
 }

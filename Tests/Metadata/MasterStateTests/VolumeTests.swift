@@ -13,7 +13,7 @@ struct VolumeCell {
     var tree: FileTree { cell.metadata.tree }
 
     init(_ configure: (inout VolumeSettings) -> Void = { _ in }) {
-        cell.expect(.done, .raise(format: Feature.volumes.format))
+        cell.expect(.done, .raise(format: 3))
         root = cell.create("v", .directory, mode: 0o777)
         cell.succeeds(.volume(.create(root)))
         settle()
@@ -126,7 +126,7 @@ func boundaries() throws {
 @Test("A conversion waits for delegations and for every session")
 func conversionWaits() {
     var cell = Cell()
-    cell.expect(.done, .raise(format: Feature.volumes.format))
+    cell.expect(.done, .raise(format: 3))
     cell.expect(.done, .operate(.useJournals(true)))
     let top = cell.create("top", .directory)
     let inner = cell.create("inner", in: top, .directory)
@@ -180,7 +180,7 @@ func deletedFiles() throws {
     let file = volume.cell.create("f", in: directory)
     _ = volume.cell.unlink("f", in: directory, holders: [volume.cell.session])
     volume.cell.succeeds(.removeDirectory(parent: volume.root, name: [UInt8](name: "d")))
-    let rows = DeletedAccess(volume.tree, format: Feature.volumes.format).entries(
+    let rows = DeletedAccess(volume.tree, rules: Rules(format: 3)).entries(
         at: [UInt8](name: "/v/d"), from: .first
     ).entries.map(\.file)
     #expect(rows.map(\.path) == ["/v/d/f", "/v/d"].map([UInt8].init(name:)))
@@ -200,7 +200,7 @@ func deletedFiles() throws {
     volume.cell.expect(.done, .postponeDeadlines(.seconds(90_000)))
     #expect(
         !volume.tree.hasExpired(
-            at: volume.cell.now, format: volume.cell.metadata.format, isShortOfSpace: false))
+            at: volume.cell.now, rules: volume.cell.metadata.rules, isShortOfSpace: false))
     volume.cell.expect(.done, .maintainVolumes(isShortOfSpace: true))
     #expect(
         volume.tree.deleted.count == 0

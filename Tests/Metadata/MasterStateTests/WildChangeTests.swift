@@ -116,7 +116,7 @@ func wildChanges() throws {
     var changes = WildChanges(inodes: [own.inode, .root] + cell.reserve(50).inodes)
     var successes = 0
     for round in 0..<6_000 {
-        if round == 2_000 { cell.expect(.done, .raise(format: Feature.newestFormat)) }
+        if round == 2_000 { cell.expect(.done, .raise(format: Release.current.format)) }
         var next = changes.next(of: cell.session)
         if changes.random.chance(1, of: 3) {
             next = .journal(
@@ -162,7 +162,7 @@ func wildGuest(isReadOnly: Bool) throws {
     var changes = WildChanges(inodes: kept + [home, home, home])
     var made: [InodeID] = []
     for round in 0..<6_000 {
-        if round == 2_000 { cell.expect(.done, .raise(format: Feature.newestFormat)) }
+        if round == 2_000 { cell.expect(.done, .raise(format: Release.current.format)) }
         var next = changes.next(of: cell.session)
         if changes.random.chance(1, of: 5) {
             next = .journal([JournalEntry(time: cell.now, change: next)])

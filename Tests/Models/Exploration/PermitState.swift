@@ -5,7 +5,7 @@
 package struct PermitState: RuleState {
     package enum Rule: CaseIterable, Sendable {
         case readerAwaitsReceipt, unconfirmedSetStays, followsMoves, gapVoidsAll
-        case newLeaderVoidsAll, olderServerVoidsAll, noticeNamesSessions
+        case newLeaderVoidsAll, noticeNamesSessions
     }
     private struct Notice: Hashable {
         var previous: Int
@@ -29,7 +29,6 @@ package struct PermitState: RuleState {
         var lastNotice = 0
         /// A server gets a notice before it serves.
         var isServing = false
-        var isOlder = false
     }
     private static let faultLimit = 2
     private static let snapshotLimit = 2
@@ -83,11 +82,7 @@ package struct PermitState: RuleState {
 
     private var faultSteps: [(action: String, state: Self)] {
         var all = step("the notice is lost", if: notice != nil) { $0.notice = nil }
-        for isOlder in [false, true] {
-            all += step(isOlder ? "an older release starts" : "the primary restarts") {
-                ($0.primary, $0.notice) = (Primary(isOlder: isOlder), nil)
-            }
-        }
+        all += step("the primary restarts") { ($0.primary, $0.notice) = (Primary(), nil) }
         all += step("the leader changes") {
             let horizon = broken == .newLeaderVoidsAll ? 0 : time + 1
             ($0.leader, $0.time) = (Leader(horizon: horizon, lastVoid: horizon), time + 1)
@@ -106,9 +101,8 @@ package struct PermitState: RuleState {
 
     private mutating func deliver() {
         guard let notice = notice.take() else { return }
-        if primary.isOlder || broken == .noticeNamesSessions {
-            let time = broken == .olderServerVoidsAll ? notice.previous : notice.last
-            primary.floor = max(primary.floor, time)
+        if broken == .noticeNamesSessions {
+            primary.floor = max(primary.floor, notice.last)
         } else {
             if notice.previous != primary.lastNotice, broken != .gapVoidsAll {
                 primary.floor = max(primary.floor, notice.previous)

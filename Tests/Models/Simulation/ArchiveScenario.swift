@@ -290,7 +290,7 @@ final class ArchiveScenario: StoryScenario, Scenario, @unchecked Sendable {
     private func takeSnapshot() throws -> BarrierNumber {
         snapshots += 1
         try submit(.snapshot(volume, name: "s\(snapshots)", .manual, identity: UInt64(snapshots)))
-        guard case .snapshots(let all) = try admin.files.ask(.snapshots(volume)),
+        guard case .snapshotDetails(let all) = try admin.files.ask(.snapshotDetails(volume)),
             let last = all.last
         else { throw FileError.io }
         return last.id

@@ -159,7 +159,7 @@ class CodedCell: StoryScenario, @unchecked Sendable {
     func takeSnapshot() throws {
         let identity = admin.random.next() | 1
         try submit(.snapshot(volume, name: "s\(identity)", .manual, identity: identity))
-        guard case .snapshots(let all) = try admin.files.ask(.snapshots(volume)),
+        guard case .snapshotDetails(let all) = try admin.files.ask(.snapshotDetails(volume)),
             let id = all.last?.id
         else { throw FileError.io }
         kept += files.keys.sorted().compactMap { files[$0] }.map {
@@ -168,7 +168,7 @@ class CodedCell: StoryScenario, @unchecked Sendable {
     }
 
     func removeSnapshots() throws {
-        guard case .snapshots(let all) = try admin.files.ask(.snapshots(volume)) else {
+        guard case .snapshotDetails(let all) = try admin.files.ask(.snapshotDetails(volume)) else {
             throw FileError.io
         }
         kept.removeAll(where: \.inode.isHistorical)

@@ -339,7 +339,7 @@ final class DataClient: SimClient {
         do {
             switch items[index].work {
             case .metadata(let request):
-                take(try MetadataReply(frame), request, index, from: place)
+                take(try MetadataReply(frame).plain, request, index, from: place)
             case .write(let stamp, let cells, let request):
                 take(try WriteReply(frame), stamp, cells, request.context.set, index)
             case .read: take(try ReadReply(frame), index)

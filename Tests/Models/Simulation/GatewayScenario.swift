@@ -86,7 +86,10 @@ class GatewayScenario: StoryScenario, @unchecked Sendable {
     }
 
     func status() throws -> VolumeStatus? {
-        guard case .volumes(let all, _, _, _) = try admin.files.ask(.volumes(after: .none)) else {
+        guard
+            case .volumeDetails(let all, _, _, _) = try admin.files.ask(
+                .volumeDetails(after: .none))
+        else {
             throw FileError.io
         }
         return all.first
@@ -96,7 +99,7 @@ class GatewayScenario: StoryScenario, @unchecked Sendable {
     func takeSnapshot() throws -> [[UInt8]] {
         let name = "s\(snapshots.count)"
         try submit(.snapshot(volume, name: name, .manual, identity: admin.random.next() | 1))
-        guard case .snapshots(let all) = try admin.files.ask(.snapshots(volume)),
+        guard case .snapshotDetails(let all) = try admin.files.ask(.snapshotDetails(volume)),
             let id = all.last?.id
         else { throw FileError.io }
         snapshots.append(id)

@@ -4,7 +4,6 @@
 //   stale read   a reply includes every slot that any master had applied when the query was sent
 //   cost         a stable leader sends no probes, and followers send each other few heartbeats
 //   failover     the lease does not delay the next leader
-//   releases     no lease is requested while a master of an older release is a member
 
 import Base
 import Consensus
@@ -14,7 +13,7 @@ import Wire
 
 final class LeaseScenario: Scenario, WorldObserver, SimClient {
     private enum Story: String, CaseIterable {
-        case drift, suspension, restart, handover, learner, removal, crash, deaf, older
+        case drift, suspension, restart, handover, learner, removal, crash, deaf
 
         /// Stories that measure a failover have exact clocks.
         var drift: Int64 { self == .crash || self == .deaf ? 0 : 100_000 }
@@ -59,7 +58,6 @@ final class LeaseScenario: Scenario, WorldObserver, SimClient {
                         segmentSize: 64 << 10))
             }
         }
-        if story == .older { nodes[random.below(voters)].release = Feature.leaderLease.version - 1 }
         world = World(nodes: nodes, clients: 1, random: &random)
         self.random = random.fork()
         (world.network.nature.delay, world.network.nature.spikes) = (.microseconds(500), 0)
@@ -73,7 +71,6 @@ final class LeaseScenario: Scenario, WorldObserver, SimClient {
         for node in world.nodes { world.start(node) }
         wait(.milliseconds(1_500))
         timer(0)
-        if story == .older { upgrade() }
         checkCost()
         guard let (first, ballot) = leaders.max(by: { $0.value < $1.value }) else {
             return world.fail("liveness", "no master leads")
@@ -98,7 +95,7 @@ final class LeaseScenario: Scenario, WorldObserver, SimClient {
 
     private func replace(_ leader: SimNode, _ followers: [SimNode]) {
         switch story {
-        case .drift, .older:
+        case .drift:
             // A closed connection does not prove that the leader has stopped.
             for node in followers { world.breakLink(leader.place, node.place, isTold: true) }
             cut(leader, from: followers)
@@ -141,18 +138,6 @@ final class LeaseScenario: Scenario, WorldObserver, SimClient {
             for node in followers { world.block(node.place, leader.place, true, holds: true) }
             awaitSuccessor(within: Self.failoverTime + Limits.masterHeartbeat)
         }
-    }
-
-    private func upgrade() {
-        wait(Limits.takeOver)
-        if replies == 0 || sent[Self.requestTag] != nil {
-            world.fail("releases", "\(replies) replies; messages by tag: \(sent.sorted(by: <))")
-        }
-        for node in world.nodes where node.release < Feature.leaderLease.version {
-            world.crash(node, power: false)
-            world.start(node)
-        }
-        wait(.milliseconds(1_500))
     }
 
     private func checkCost() {

@@ -24,8 +24,6 @@ final class LinksScenario: Scenario, WorldObserver {
         case oneLink = "one-link"
         case twoLinks = "two-links"
         case isolated = "server-isolated"
-        /// One link between servers of an older release, which forward no probes.
-        case unprobed = "link-unprobed"
     }
 
     let world: World
@@ -43,9 +41,8 @@ final class LinksScenario: Scenario, WorldObserver {
 
     init(seed: UInt64, random: inout SeededRandom) {
         goal = 1 + Int(seed % 3)
-        let drawn = Fault.allCases[Int(seed % UInt64(Fault.allCases.count))]
-        // Without probes, the leader cannot tell which of two members should remain.
-        fault = drawn == .unprobed && goal == 2 ? .oneLink : drawn
+        // Each fault meets each goal.
+        fault = Fault.allCases[Int(seed % UInt64(Fault.allCases.count))]
         let servers = (fault == .oneLink ? 3 : 4) + random.below(2)
         var sizes = ReplicasScenario.Sizes(isFull: false, random: &random)
         (sizes.segment, sizes.drift, sizes.scrub) = (256 << 10, 10_000, .init())
@@ -55,7 +52,6 @@ final class LinksScenario: Scenario, WorldObserver {
             let node = ReplicasScenario.chunkServer(
                 place - 1, place: place, masters: 1, sizes, &random
             ).0
-            if fault == .unprobed { node.release = Feature.linkProbes.version - 1 }
             nodes.append(node)
         }
         world = World(nodes: nodes, clients: 4, random: &random)
@@ -112,7 +108,7 @@ final class LinksScenario: Scenario, WorldObserver {
         let pairs: [(Int, Int)] =
             switch fault {
             case .intact: []
-            case .oneLink, .unprobed: [(order[0], order[1])]
+            case .oneLink: [(order[0], order[1])]
             case .twoLinks: [(order[0], order[1]), (order[2], order[[0, 1, 3][random.below(3)]])]
             case .isolated: order.dropFirst().map { ($0, order[0]) }
             }
@@ -126,12 +122,9 @@ final class LinksScenario: Scenario, WorldObserver {
     }
 
     private func awaitGoal(_ check: String) {
-        // Without probes, every copy over the broken link holds its turn until it times out.
-        world.expect(check, within: .seconds(fault == .unprobed ? 90 : 45)) {
+        world.expect(check, within: .seconds(45)) {
             guard !sets.isEmpty else { return ["no leader"] }
             return sets.filter { set in
-                // Without probes, a new set across the broken link never starts. It gets no data.
-                if fault == .unprobed, set.chunks == 0, set.task == nil { return false }
                 let isComplete =
                     set.configuration.members.count == goal
                     && set.configuration.minMembers == min(2, goal)
@@ -141,7 +134,6 @@ final class LinksScenario: Scenario, WorldObserver {
     }
 
     private func checkDiagnosis() {
-        guard fault != .unprobed else { return }
         let expected = Set(blocked.map { [$0.from, $0.to].sorted() })
         world.expect("diagnosis", within: .seconds(20)) {
             guard let found = leader?.report?.repairDiagnostics else { return ["no leader"] }
@@ -157,13 +149,13 @@ final class LinksScenario: Scenario, WorldObserver {
     /// Moves the largest sets, over a broken link where possible.
     private func rebalance() {
         let moves = sets.sorted { $0.stored > $1.stored }.prefix(4).compactMap(move)
-        guard !moves.isEmpty, fault != .unprobed || goal == 1 else { return }
+        guard !moves.isEmpty else { return }
         admin.order(.startRebalance(Rebalance(id: 7, bytesPerSecond: 0, moves: moves)))
         work()
         var plan: Rebalance? { leader?.report?.cluster.operations.rebalance }
         // A set that changed in the meantime makes the plan stale.
         if admin.done.contains("operation-refused") { return }
-        world.expect("plan", within: .seconds(fault == .unprobed ? 120 : 75)) {
+        world.expect("plan", within: .seconds(75)) {
             plan?.state == .finished
                 ? [] : ["blocked \(blocked)", "\(sets.filter { $0.task != nil })"]
         }
@@ -195,7 +187,6 @@ final class LinksScenario: Scenario, WorldObserver {
 
     /// A random node loses power while the sets change.
     private func changeGoal() {
-        guard fault != .unprobed else { return }
         let old = goal
         goal = 1 + (old + random.below(2)) % 3
         admin.order(.setGoal(UInt8(goal)))

@@ -20,7 +20,7 @@ struct DumpReader {
     /// What to ask next; nil: the dump is whole.
     var next: MetadataQuery? {
         guard dump == nil else { return nil }
-        guard let slot else { return .admin(.status) }
+        guard let slot else { return .admin(.cell(.status(after: nil))) }
         guard let mark else { return .admin(.checkpoint(since: slot)) }
         let number = plan == nil ? .plan : CheckpointPart(rawValue: UInt32(blocks.count))
         return .admin(.part(mark, number, offset: UInt32(part.count)))
@@ -28,7 +28,7 @@ struct DumpReader {
 
     mutating func take(_ reply: MetadataReply) {
         switch reply {
-        case .status(let status): slot = status.applied
+        case .cell(.status(let status, _)): slot = status.applied
         case .checkpoint(let found): mark = found
         case .part(let length, let bytes):
             part += bytes

@@ -7,6 +7,7 @@
 //  checkpoints    checkpoints of one slot have one hash, on all masters and in all runs (M15)
 //  durability   after the loss of power every chosen slot is there again, although some of the
 //               disks have lost what one entry says (RottenEntries)
+//  releases     no master of the previous release runs under the current log format
 //  halt         no master stops by itself but for a broken disk
 
 import Base
@@ -54,7 +55,7 @@ final class MastersScenario: Scenario, WorldObserver {
     /// join have it.
     private static func age(_ founders: ArraySlice<SimNode>, _ random: inout SeededRandom) {
         for node in founders where random.chance(2, of: 3) {
-            node.release = Feature.basics.version + UInt16(node.place % 2)
+            node.release = Release.previous.version
         }
     }
 
@@ -385,7 +386,7 @@ final class MastersScenario: Scenario, WorldObserver {
     }
 
     private func checkState(_ node: SimNode, _ core: MasterCore) {
-        if node.release < Feature.version(ofFormat: core.format) {
+        if node.release == Release.previous.version, core.format > Release.previous.format {
             world.fail("releases", "\(node.name) is older than format \(core.format) of its log")
         }
         let digest = core.stateDigest

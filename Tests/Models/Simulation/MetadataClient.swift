@@ -5,6 +5,17 @@ import Base
 import Node
 import Wire
 
+extension MetadataReply {
+    /// The reply without the notes and the fence version, which scripted clients ignore.
+    var plain: MetadataReply {
+        switch self {
+        case .fenced(_, let reply): reply.plain
+        case .annotated(let outcome, _): .outcome(outcome)
+        default: self
+        }
+    }
+}
+
 /// What a client asked, and what it heard.
 struct MetadataOperation {
     var client: Int
@@ -87,6 +98,8 @@ final class MetadataClient: SimClient {
     /// How often a session was lost.
     private(set) var sessionsLost = 0
     var isStopping = false
+    /// The files that it created. The leader counts it as the writer of the open ones (K20).
+    private var written: [InodeID] = []
     /// The last slot chosen anywhere, by the scenario's word.
     var chosen: () -> Slot = { .none }
 
@@ -112,16 +125,29 @@ final class MetadataClient: SimClient {
         outstanding.first.map { "\($0.message.body) (attempt \($0.attempt))" } ?? "nothing"
     }
 
-    /// The first timer starts it. Token 0: think; others: the request that may be late.
-    func start() { world.plan(timer: 0, client: place, after: .milliseconds(5)) }
+    /// The first timer starts it. Token 0: think; 1: confirm flushes; others: the request that may
+    /// be late.
+    func start() {
+        for token in 0...1 { world.plan(timer: token, client: place, after: .milliseconds(5)) }
+    }
 
     func timer(_ token: Int) {
-        guard token > 0 else { return think() }
+        guard token > 1 else { return token == 0 ? think() : confirmFlushes() }
         guard let index = outstanding.firstIndex(where: { $0.request == UInt64(token >> 8) }),
             outstanding[index].attempt & 0xFF == token & 0xFF
         else { return }
         target = (target + 1) % masters
         send(index)
+    }
+
+    /// Polls for recalls, and confirms those of the last poll. The client buffers no writes.
+    private func confirmFlushes() {
+        world.plan(timer: 1, client: place, after: .milliseconds(200))
+        guard !written.isEmpty else { return }
+        for call in [SessionCall.flushed(written), .wanted(Backlog(), leader: 0)] {
+            let frame = MetadataRequest(session: session, query: .session(call)).frame()
+            for master in 0..<masters { world.send(frame, fromClient: place, to: master) }
+        }
     }
 
     private func think() {
@@ -197,7 +223,7 @@ final class MetadataClient: SimClient {
         }
         let reply: MetadataReply
         do {
-            reply = try MetadataReply(frame)
+            reply = try MetadataReply(frame).plain
         } catch {
             return world.fail("reply coding", "\(error)")
         }
@@ -221,7 +247,8 @@ final class MetadataClient: SimClient {
         history.answer(item.history, reply, chosen: chosen())
         world.say("client \(number): \(item.message.body) -> \(reply)")
         switch reply {
-        case .outcome(.session(let id, _)): session = id
+        case .outcome(.session(let id, _)): (session, written) = (id, [])
+        case .outcome(.created(let file, _)) where file.kind == .file: written.append(file.inode)
         case .outcome(.sessionDead):
             // What is still on its way has an unknown outcome.
             outstanding.removeAll { $0.message.number.rawValue > 0 }

@@ -154,7 +154,7 @@ final class OperatorClient: SimClient {
             session = id
             nextNumber = 1
         case .map(let map): if wantsMap { plan(map) }
-        case .status, .checkpoint, .part, .outcome(.failed(.stale)): reader?.take(reply)
+        case .cell(.status), .checkpoint, .part, .outcome(.failed(.stale)): reader?.take(reply)
         case .outcome(.done): note(open)
         case .outcome(.refused): done.insert("operation-refused")
         default: return world.fail("operations", "\(open.body) got \(reply)")

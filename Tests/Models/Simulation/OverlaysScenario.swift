@@ -17,7 +17,7 @@ import Wire
 
 final class OverlaysScenario: StoryScenario, Scenario, @unchecked Sendable {
     private enum Story: String, CaseIterable {
-        case largeFile, smallFile, twoWriters, faults, lostReply, oldServers, emptyLayers, gap
+        case largeFile, smallFile, twoWriters, faults, lostReply, emptyLayers, gap
         case shortened, clones, permit, fullDisks
     }
     private static let block = Limits.block
@@ -57,7 +57,6 @@ final class OverlaysScenario: StoryScenario, Scenario, @unchecked Sendable {
         case .smallFile: appendToSmallFile()
         case .twoWriters, .faults: shareBlocks()
         case .lostReply: loseReply()
-        case .oldServers: useOldServers()
         case .emptyLayers: guessWrongly()
         case .gap: readGap()
         case .shortened: writeBeyondTruncation()
@@ -85,7 +84,8 @@ final class OverlaysScenario: StoryScenario, Scenario, @unchecked Sendable {
         if let key { try writer.allow(ClientKey(id: key, name: "guest", squashesRoot: false)) }
         root = try writer.makeDirectory(0, in: .root)
         try submit(.create(root))
-        while case .volumes(let all, _, _, _) = try writer.files.ask(.volumes(after: .none)),
+        while case .volumeDetails(let all, _, _, _) = try writer.files.ask(
+            .volumeDetails(after: .none)),
             all.first?.volume.state != .active
         {
             writer.pause(20_000)
@@ -106,7 +106,7 @@ final class OverlaysScenario: StoryScenario, Scenario, @unchecked Sendable {
         perform(writer) { [self] program in
             let number = UInt64(snapshots.count + 1)
             try submit(.snapshot(volume, name: "s\(number)", .manual, identity: number))
-            guard case .snapshots(let all) = try program.files.ask(.snapshots(volume)),
+            guard case .snapshotDetails(let all) = try program.files.ask(.snapshotDetails(volume)),
                 let id = all.last?.id
             else { throw FileError.io }
             snapshots.append((id, expected))
@@ -287,18 +287,6 @@ final class OverlaysScenario: StoryScenario, Scenario, @unchecked Sendable {
             expect(requests["write"] == 2, "round-trips", "the write was not repeated")
         }
         finish(writer)
-    }
-
-    private func useOldServers() {
-        prepare(length: 3 * Self.block)
-        observer.process.chunkServerVersion = Feature.overlays.version - 1
-        observer.process.rewrite = { [unowned self] frame in
-            expect(frame.kind != .overlayWrite, "round-trips", "an old server got a new request")
-            return frame
-        }
-        use(observer) { [self] file in
-            for offset in [100, 2 * Self.block - 100] { try write(at: offset, file, by: observer) }
-        }
     }
 
     /// The only block lies below an empty top layer, and then below an empty frozen layer.

@@ -223,7 +223,7 @@ final class OverloadScenario: Scenario, WorldObserver, SimClient {
     }
 
     func received(_ frame: Frame, from _: Int) {
-        switch try? MetadataReply(frame) {
+        switch try? MetadataReply(frame).plain {
         case .outcome(.failed(.busy)) where story == .burst: calls[frame.request] = nil
         case .outcome(.retry), .outcome(.failed(.busy)):
             world.plan(timer: Int(frame.request), client: place, after: .milliseconds(5))

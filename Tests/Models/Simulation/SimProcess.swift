@@ -28,7 +28,6 @@ final class SimProcess: SimClient, @unchecked Sendable {
     var sent: [String: Int] = [:]
     /// The stored bytes in requests and replies.
     var payloadBytes = 0
-    var chunkServerVersion = Hello.versions.upperBound
     /// Faults of a story: a change to each request, and the messages that never arrive.
     var rewrite: (Frame) -> Frame = { $0 }
     var losesRequest: (Frame) -> Bool = { _ in false }
@@ -167,10 +166,7 @@ private final class SimConnection: ServerConnection, @unchecked Sendable {
         set { isClosed = !newValue }
     }
     private var isClosed = false
-    var version: UInt16 {
-        process.identity(of: node).role == .chunkServer
-            ? process.chunkServerVersion : Hello.versions.upperBound
-    }
+    var version: UInt16 { Release.current.version }
 
     init(_ process: SimProcess, _ node: Int) {
         self.process = process

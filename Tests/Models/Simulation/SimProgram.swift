@@ -43,12 +43,8 @@ class SimProgram: @unchecked Sendable {
             do throws(ClientError) { return try files.connect() } catch { pause(20_000) }
         }
     }
-    /// The leader of a new cell refuses keys until all masters have reported their release.
     func allow(_ key: ClientKey) throws {
-        while let refusal = try files.admin.operate(.allow(key)) {
-            guard refusal.cause == .olderMaster else { throw refusal }
-            pause(20_000)
-        }
+        if let refusal = try files.admin.operate(.allow(key)) { throw refusal }
     }
     /// Up to twice as long.
     func pause(_ microseconds: Int) {

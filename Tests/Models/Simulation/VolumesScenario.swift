@@ -100,7 +100,10 @@ final class VolumesScenario: StoryScenario, Scenario, @unchecked Sendable {
         }
     }
     private func status() throws -> VolumeStatus? {
-        guard case .volumes(let all, _, _, _) = try admin.files.ask(.volumes(after: .none)) else {
+        guard
+            case .volumeDetails(let all, _, _, _) = try admin.files.ask(
+                .volumeDetails(after: .none))
+        else {
             throw FileError.io
         }
         return all.first
@@ -171,7 +174,7 @@ final class VolumesScenario: StoryScenario, Scenario, @unchecked Sendable {
         let least = writers.map(\.completed)
         try submit(.snapshot(volume, name: name, .manual, identity: admin.random.next() | 1))
         let most = writers.map(\.calls.count)
-        guard case .snapshots(let all) = try admin.files.ask(.snapshots(volume)),
+        guard case .snapshotDetails(let all) = try admin.files.ask(.snapshotDetails(volume)),
             let id = all.last?.id
         else { throw FileError.io }
         let wasDead = writers.map(\.program.process.isDead)

@@ -229,14 +229,15 @@ final class WalksScenario: StoryScenario, Scenario, @unchecked Sendable {
         perform(writer) { [self] program in
             let volume = VolumeID(rawValue: 1)
             if snapshot == .none { try submit(.create(top)) }
-            while case .volumes(let all, _, _, _) = try program.files.ask(.volumes(after: .none)),
+            while case .volumeDetails(let all, _, _, _) = try program.files.ask(
+                .volumeDetails(after: .none)),
                 all.first?.volume.state != .active
             {
                 program.pause(20_000)
             }
             let identity = program.random.next() | 1
             try submit(.snapshot(volume, name: "s\(identity)", .manual, identity: identity))
-            guard case .snapshots(let all) = try program.files.ask(.snapshots(volume)),
+            guard case .snapshotDetails(let all) = try program.files.ask(.snapshotDetails(volume)),
                 let last = all.last
             else { throw FileError.io }
             snapshot = last.id

@@ -155,10 +155,6 @@ extension World {
         if let keyID = keyIDs[delivery.from] {
             hand(.clientKey(delivery.connection, key: keyID), to: node)
         }
-        // This client does not answer recalls of buffered writes, as in protocol version 5.
-        if isClient, body(delivery.from) is MetadataClient {
-            hand(.connected(peer, version: Feature.clientKeys.version), to: node)
-        }
         if !isClient, frame.kind == .report {
             hand(.connected(peer, version: nodes[delivery.from].release), to: node)
         }

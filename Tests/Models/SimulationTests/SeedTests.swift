@@ -130,7 +130,7 @@ private func expectNoFailure(
         try await expectNoFailure(
             "links", from: 1, count: 30, batch: 10,
             probes: [
-                "one-way", "server-isolated", "link-unprobed", "moved-at-goal-1", "move-abandoned",
+                "one-way", "server-isolated", "moved-at-goal-1", "move-abandoned",
                 "move-redirected", "goal-raised", "goal-lowered",
             ])
     }
@@ -255,7 +255,6 @@ private func expectNoFailure(
             "lease", from: 0, count: 900, batch: 90,
             probes: [
                 "drift", "suspension", "restart", "handover", "learner", "removal", "crash", "deaf",
-                "older",
             ])
     }
 

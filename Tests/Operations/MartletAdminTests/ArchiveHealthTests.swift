@@ -10,8 +10,8 @@ import Wire
 func archiveBehind() throws {
     var overview = SampleCell().overview
     overview.archive = ArchiveStatus(through: Slot(rawValue: 7), lagSeconds: 59)
-    #expect(try HealthReport(overview, OlderLeader()).level == .ok)
+    #expect(try HealthReport(overview, UnaskedLeader()).level == .ok)
     overview.archive.lagSeconds = 120
-    let text = try HealthReport(overview, OlderLeader()).text
+    let text = try HealthReport(overview, UnaskedLeader()).text
     #expect(text.hasPrefix("MARTLET WARNING: ARCHIVE_BEHIND\n") && text.contains("behind by 2 min"))
 }

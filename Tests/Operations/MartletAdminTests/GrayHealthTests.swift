@@ -18,7 +18,7 @@ import Wire
                 ImpairedDisk(
                     disk: DiskID(rawValue: 104), cause: .flapping, outages: 5, pauseSeconds: 40),
             ], clients: [RelayedClient(client: client, follower: MasterID(rawValue: 2))])
-        let text = try HealthReport(overview, OlderLeader()).text
+        let text = try HealthReport(overview, UnaskedLeader()).text
         for part in [
             "DISK_SLOW: server-1 delays writes", "LINK_BROKEN: master 3 does not hear the leader",
             "SERVER_FLAPPING: server-4 has lost its connection 5 times, and gets no new data",
@@ -29,16 +29,16 @@ import Wire
     @Test("The advice is to start a server only if nothing listens at its address")
     func advice() throws {
         var overview = SampleCell(down: [4]).overview
-        #expect(try HealthReport(overview, OlderLeader()).text.contains("start the server"))
+        #expect(try HealthReport(overview, UnaskedLeader()).text.contains("start the server"))
         overview.listening = ["host-4:7421"]
-        let text = try HealthReport(overview, OlderLeader()).text
+        let text = try HealthReport(overview, UnaskedLeader()).text
         #expect(text.contains("MTU") && !text.contains("start the server"))
     }
 
     @Test("A server in whose place another one runs has lost its disk, and is not down")
     func replaced() throws {
         let cell = SampleCell(down: [4], serverCount: 5, places: [5: 4])
-        let text = try HealthReport(cell.overview, OlderLeader()).text
+        let text = try HealthReport(cell.overview, UnaskedLeader()).text
         #expect(text.hasPrefix("MARTLET WARNING: DISK_LOST\n"))
     }
 }

@@ -35,7 +35,7 @@ private final class LargeCell: SetSource {
         return set
     }
 
-    func reply(to query: CellQuery, _ what: String) -> CellReply? {
+    func reply(to query: CellQuery, _ what: String) throws(MartletError) -> CellReply {
         requests += 1
         switch query {
         case .sets(let selection, let last):
@@ -53,7 +53,7 @@ private final class LargeCell: SetSource {
             let check = CellCheck(goal: 3, in: summarized.view)
             let (page, next) = page(after: last) { check.fault(of: $0) != nil }
             return .faults(page.compactMap(check.fault), next: next)
-        default: return nil
+        default: throw MartletError(.failed, "unexpected query: \(query)")
         }
     }
     private func page(after last: SetID, _ isWanted: (SetStatus) -> Bool) -> ([SetStatus], SetID?) {
@@ -89,7 +89,7 @@ private func expectSame(_ report: some Report, _ expected: some Report) {
     func health() throws {
         let report = try HealthReport(cell.summarized, cell)
         #expect(cell.requests == 3 && cell.transferred == 2)
-        expectSame(report, try HealthReport(cell.whole, OlderLeader()))
+        expectSame(report, try HealthReport(cell.whole, UnaskedLeader()))
         #expect(report.text.contains("set 28, set 29, set 30, set 58 and 146 more: fewer than 3"))
         #expect(report.text.contains("set 11: waiting for its primary, server-12"))
     }
@@ -100,7 +100,7 @@ private func expectSame(_ report: some Report, _ expected: some Report) {
     func explain(subject: String, requests: Int, transferred: Int) throws {
         let report = try ExplainReport(subject, cell.summarized, cell)
         #expect(cell.requests == requests && cell.transferred == transferred)
-        expectSame(report, try ExplainReport(subject, cell.whole, OlderLeader()))
+        expectSame(report, try ExplainReport(subject, cell.whole, UnaskedLeader()))
     }
 
     @Test("The stop check fetches the sets of the stopped servers")
@@ -108,13 +108,9 @@ private func expectSame(_ report: some Report, _ expected: some Report) {
         let servers = try cell.summarized.servers(named: ["server-3", "server-2"])
         let report = try StopReport(cell.summarized, stopping: servers, cell)
         #expect(cell.requests == 4 && cell.transferred == 300)
-        let expected = try StopReport(cell.whole, stopping: servers, OlderLeader())
+        let expected = try StopReport(cell.whole, stopping: servers, UnaskedLeader())
         #expect(report.json.encoded() == expected.json.encoded())
         #expect(report.problem?.contains("(150 sets are affected)") == true)
     }
 
-    @Test("A command fails if an older master takes over between its queries")
-    func olderLeader() {
-        #expect(throws: MartletError.self) { try HealthReport(cell.summarized, OlderLeader()) }
-    }
 }

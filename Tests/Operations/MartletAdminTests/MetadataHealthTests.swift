@@ -14,7 +14,7 @@ func metadataOfMasters() throws {
     var overview = SampleCell().overview
     (overview.space.warning, overview.space.largest) = (.memory, [holder])
     for head in ["WARNING: MASTERS_NEARLY_FULL", "CRITICAL: MASTERS_FULL"] {
-        let text = try HealthReport(overview, OlderLeader()).text
+        let text = try HealthReport(overview, UnaskedLeader()).text
         #expect(text.hasPrefix("MARTLET \(head)\n") && text.contains("martlet snapshot remove"))
         #expect(text.contains("/db with 3.0 MiB (2.0 MiB for snapshots"))
         (overview.space.warning, overview.space.shortage) = (nil, .memory)
@@ -25,7 +25,7 @@ func metadataOfMasters() throws {
 func metadataLimit() throws {
     var overview = SampleCell().overview
     overview.space.limited = [holder]
-    let health = try HealthReport(overview, OlderLeader())
+    let health = try HealthReport(overview, UnaskedLeader())
     #expect(health.text.hasPrefix("MARTLET WARNING: VOLUME_METADATA_LIMIT\n"))
     #expect(health.text.contains("EDQUOT") && health.text.contains("--metadata SIZE"))
     #expect(health.text.contains("enclosing"))

@@ -12,7 +12,7 @@ private func obstacle(of server: UInt64, in cell: SampleCell, recovered epoch: U
 {
     let sets = epoch.map { [cell.set.id: Epoch(rawValue: $0)] } ?? [:]
     return try RejoinCheck(recovered: [cell.server(server).id: sets])
-        .obstacle(in: cell.overview, OlderLeader())
+        .obstacle(in: cell.overview, UnaskedLeader())
 }
 
 private func repairing(to disk: UInt64? = nil, waits: WaitReason? = nil) -> SampleCell {
@@ -61,7 +61,7 @@ private func repairing(to disk: UInt64? = nil, waits: WaitReason? = nil) -> Samp
         set.copies = SampleCell().set.copies
         let waiting = try (1...4).filter { (server: UInt64) in
             try RejoinCheck(recovered: [cell.server(server).id: [:]])
-                .obstacleAfterOutage(in: cell.overview(.all([set])), OlderLeader()) != nil
+                .obstacleAfterOutage(in: cell.overview(.all([set])), UnaskedLeader()) != nil
         }
         #expect(waiting == [3])
     }
@@ -75,6 +75,6 @@ private func repairing(to disk: UInt64? = nil, waits: WaitReason? = nil) -> Samp
         #expect(try obstacle(of: 4, in: cell, recovered: nil) != nil)
 
         let first = RejoinCheck(recovered: [cell.server(1).id: [:]])
-        #expect(try first.obstacle(in: SampleCell().overview(.all([])), OlderLeader()) == nil)
+        #expect(try first.obstacle(in: SampleCell().overview(.all([])), UnaskedLeader()) == nil)
     }
 }

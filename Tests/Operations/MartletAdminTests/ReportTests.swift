@@ -18,7 +18,7 @@ func explainSet() throws {
     let task = TaskStatus(
         kind: .repair, from: nil, to: nil, percent: 0, waits: .absent(seconds: 30))
     let report = try ExplainReport(
-        "7", SampleCell(down: [3], members: [1, 2], task: task).overview, OlderLeader())
+        "7", SampleCell(down: [3], members: [1, 2], task: task).overview, UnaskedLeader())
     let text = report.text { $0 }
     #expect(text.hasPrefix("set 7, epoch 1: 2 of 3 replicas; serving"))
     #expect(text.contains("server-3: is on a server that is down"))
@@ -29,10 +29,10 @@ func explainSet() throws {
 @Test("Explain finds a server by name, and refuses unknown subjects")
 func explainServer() throws {
     let overview = SampleCell().overview
-    let text = try ExplainReport("server-1", overview, OlderLeader()).text { $0 }
+    let text = try ExplainReport("server-1", overview, UnaskedLeader()).text { $0 }
     #expect(text.contains("1 sets have a replica here; primary of 1"))
     for subject in ["8", "server-5"] {
-        #expect(throws: MartletError.self) { try ExplainReport(subject, overview, OlderLeader()) }
+        #expect(throws: MartletError.self) { try ExplainReport(subject, overview, UnaskedLeader()) }
     }
 }
 
@@ -41,7 +41,7 @@ func stopping() throws {
     func problem(_ names: [String], down: Set<UInt64> = []) throws -> String? {
         let overview = SampleCell(down: down).overview
         let servers = try overview.servers(named: names)
-        return try StopReport(overview, stopping: servers, OlderLeader()).problem
+        return try StopReport(overview, stopping: servers, UnaskedLeader()).problem
     }
     #expect(try problem(["server-1", "server-4"]) == nil)
     #expect(

@@ -80,9 +80,11 @@ struct SampleCell {
     }
 }
 
-/// A leader of an older release. Reports must not query it, because their overview has every set.
-struct OlderLeader: SetSource {
-    func reply(to query: CellQuery, _ what: String) -> CellReply? { nil }
+/// A leader that reports must not query, because their overview has every set.
+struct UnaskedLeader: SetSource {
+    func reply(to query: CellQuery, _ what: String) throws(MartletError) -> CellReply {
+        throw MartletError(.failed, "\(what) was requested although all sets are known")
+    }
     func map(after last: SetID) throws(MartletError) -> SetMap {
         throw MartletError(.failed, "the map was requested twice")
     }

@@ -93,7 +93,7 @@ import Testing
             try eventually("new formats are in use") {
                 try cell.attempt(newSetting).status == 0
                     && cell.martlet("events").output.contains(
-                        "log format \(Feature.newestFormat)")
+                        "log format \(Release.current.format)")
             }
             #expect(try cell.martlet("status").output.contains("goal 3"))
             try eventually("health names the mount, and no server, as left to upgrade") {

@@ -140,7 +140,7 @@ import Testing
         "corrupt-checkpoint: the master starts from the older checkpoint and the log",
         .enabled(if: Scenario.isChosen("corrupt-checkpoint")))
     func checkpoint() throws {
-        let options = ["--snapshot-entries", "500"]
+        let options = ["--checkpoint-entries", "500"]
         try Scenario.run(
             "corrupt-checkpoint", servers: 3, options: options, pause: 1_000, isStorm: true
         ) {

@@ -32,11 +32,11 @@ struct WayTests {
     func olderRelease() throws {
         let old = EchoServer()
         defer { old.stop() }
-        let address = try old.listen(versions: 5...5)
+        let address = try old.listen(versions: 8...8)
         let dialer = Dialer(identity: identity(), keys: KeyRing(key))
         defer { dialer.shutDown() }
         let connection = try dialer.connect(to: address)
-        #expect(connection.version == 5)
+        #expect(connection.version == 8)
         connection.close()
         #expect(old.counters.statistics.refusedHandshakes == UInt64(Hello.versions.count - 1))
         let new = EchoServer()
@@ -44,7 +44,7 @@ struct WayTests {
         #expect(try dialer.connect(to: new.listen()).version == Hello.versions.upperBound)
         let ancient = EchoServer()
         defer { ancient.stop() }
-        let place = try ancient.listen(versions: 3...4)
+        let place = try ancient.listen(versions: 5...7)
         #expect(throws: TransportError.self) { try dialer.connect(to: place) }
         #expect(ancient.counters.statistics.refusedHandshakes == UInt64(Hello.versions.count))
     }

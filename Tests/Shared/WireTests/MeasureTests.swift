@@ -13,10 +13,12 @@ import Wire
             // Released metrics call the request for a checkpoint "snapshot".
             let name = name == "checkpoint" ? "snapshot" : name
             #expect(RequestNames.all[number] == name)
-            var extended = message
-            extended.isExtended = true
-            #expect(RequestNames.number(of: extended.frame()) == number)
-            #expect((try? MetadataRequest(extended.frame())) == extended)
+            // A client of protocol 8 omits the marker from a few queries.
+            var head = Array(message.frame().head)
+            #expect(head.remove(at: 24) == 65)
+            let plain = Frame(kind: .metadataRequest, head: head, payload: [])
+            #expect(RequestNames.number(of: plain) == number)
+            #expect((try? MetadataRequest(plain)) == message)
         }
         func caseName(_ value: Any) -> String { "\(value)".prefix { $0.isLetter } + "" }
         for query in samples.queries() {

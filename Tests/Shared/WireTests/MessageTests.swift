@@ -98,7 +98,7 @@ extension Samples {
         [
             Sample(listed(ServerReport.self)), Sample(listed(ServerOrders.self)),
             Sample(listed(PathProbe.self)), Sample(listed(FaultNotice.self)),
-            Sample(listed(PermitSecret.self)), Sample(listed(LinkProbe.self)),
+            Sample(listed(LinkProbe.self)),
             Sample(listed(AuditRequest.self)), Sample(listed(AuditReply.self)),
             Sample(ArchiveWrite(set: name(), epoch: name(), extents: [extent(), extent()])),
             Sample(ArchiveQuery.list),

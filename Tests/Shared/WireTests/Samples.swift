@@ -191,7 +191,7 @@ struct Samples {
             }, fileEnd: number(), modified: time(), payload: payload[...])
     }
     mutating func permit() -> Permit {
-        let secret = PermitSecret(number: number(), bytes: nonce(), time: .zero, keys: [])
+        let secret = PermitSecret(number: number(), bytes: nonce(), time: .zero)
         return Permit(
             Rights(mode: number()), on: chunk(), truncation: number(),
             for: Permit.Holder(key: number(), session: name(), set: name()), until: time(),
@@ -265,7 +265,6 @@ extension Samples {
         let calls: [SessionCall] = [
             .open(name()), .close(name()), .opened(list { $0.name() }, isAll: flag()),
             .wanted(Backlog(unsent: number(), lost: number()), leader: number()),
-            .share(name(), number: number(), leader: number()),
             .unshare(list { $0.name() }, through: number()), .permits(list { $0.chunk() }),
             .report(listed(ClientReport.self)), .openForWriting(name()),
             .writing(list { $0.name() }), .flushed(list { $0.name() }),
@@ -281,11 +280,11 @@ extension Samples {
             describeQuery(),
         ]
         let orders: [AdminQuery] = [
-            .status, .order(.add(name(), address(), replacing: flag() ? name() : nil)),
+            .order(.add(name(), address(), replacing: flag() ? name() : nil)),
             .order(.remove(name())), .order(.transfer(flag() ? name() : nil)),
             .checkpoint(since: name()), .part(mark(), name(), offset: number()),
             .clients(after: name()), .facts, .events(after: number()), .cell(.diagnostics),
-            .cell(.clients(after: name())), .cell(.expiredKeys), .cell(.grayFaults),
+            .cell(.clients(after: name())), .cell(.grayFaults),
             .cell(.space), .cell(.hosts), .cell(.master), .cell(.restoreLosses(after: number())),
             .cell(.summary), .cell(.faults(after: name())),
             .cell(.sets(.named(list { $0.name() }), after: name())),
@@ -386,7 +385,7 @@ extension Samples {
                 .names(list { $0.bytes() }), .directory(list { $0.entry() }, atEnd: flag()),
                 .sets(list { $0.view() }),
                 .statistics(CellStatistics(capacity: number(), free: number(), files: number())),
-                .status(listed(CellStatus.self)), .map(listed(SetMap.self)),
+                .map(listed(SetMap.self)),
                 .operations(listed(CellOperations.self)),
                 .masters(
                     MastersView(
@@ -420,7 +419,6 @@ extension Samples {
             .cell(.faults(list { $0.listed(SetFault.self) }, next: flag() ? name() : nil)),
             .cell(.diagnostics(listed(CellDiagnostics.self))),
             .cell(.clients(list { $0.listed(ClientDetail.self) })),
-            .cell(.expiredKeys(list { $0.listed(ClientKey.self) })),
             .cell(.status(listed(CellStatus.self), isLast: flag())),
             .spaceReserved(
                 SpaceReservation(

@@ -14,7 +14,7 @@ struct VectorCoding {
             "request": message(MetadataRequest.self), "reply": message(MetadataReply.self),
             "report": message(ServerReport.self), "orders": message(ServerOrders.self),
             "audit": message(AuditRequest.self), "keys": message(KeyReport.self),
-            "notice": message(VolumeNotice.self), "receipt": message(VolumeReceipt.self),
+            "receipt": message(VolumeReceipt.self),
             "archive": message(ArchiveReply.self),
             "keyupdate": message(KeyListUpdate.self), "keyrequest": message(KeyListRequest.self),
             "permitnotice": message(PermitNotice.self),

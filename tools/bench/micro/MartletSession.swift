@@ -70,7 +70,6 @@ final class MartletSession: LoadSession, LinkOwner, @unchecked Sendable {
     }
 
     private func call(_ request: consuming MetadataRequest, done: @escaping (Outcome) -> Void) {
-        request.isExtended = true
         last = last.next
         let frame = request.frame(request: last.rawValue)
         pending[last] = (frame, done)

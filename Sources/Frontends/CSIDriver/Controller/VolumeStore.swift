@@ -146,9 +146,8 @@ struct VolumeStore {
     func setStorage(_ options: StorageOptions, of status: VolumeStatus) throws {
         let (id, outer) = (status.volume.id, status.volume.parent)
         let report = try service.storage(of: [id, outer])
-        let old = report?[id]?.options ?? StorageOptions()
+        let old = report[id]?.options ?? StorageOptions()
         guard old != options else { return }
-        guard let report else { throw MartletError.olderMasters }
         let goal = Redundancy(stored: try service.status(of: id)?.goal ?? status.goal)
         try report.check(options, replacing: old, in: outer, goal: goal)?
             .check(key: service.fileSystem.ownKey)

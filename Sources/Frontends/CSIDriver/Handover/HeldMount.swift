@@ -25,7 +25,7 @@ struct MountRecord: Sendable {
     let directory: RemotePath
     let staging: String
     let options: [String]
-    /// No other node may mount the volume for writing. Release 0.2.0 does not know this option.
+    /// No other node may mount the volume for writing.
     var isExclusive = false
     /// `major:minor`, as in mountinfo.
     var device = ""

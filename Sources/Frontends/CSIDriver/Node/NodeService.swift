@@ -72,7 +72,8 @@ package struct NodeService: Sendable {
         record.isExclusive = try table.program.access.use { service in
             let root = try directory(of: record, service)
             guard request.capability.isExclusive else { return false }
-            return try canLock(root, of: request.volume, service.fileSystem)
+            // A mount that cannot write needs no lock.
+            return !root.isHistorical && service.fileSystem.ownKey?.isReadOnly != true
         }
         if entry != nil {
             log.warning("replacing the dead mount at \(point.path)")
@@ -82,16 +83,6 @@ package struct NodeService: Sendable {
         holder.flush()
         log.info("staged the volume \(request.volume) at \(point.path)")
         return mount
-    }
-
-    /// A mount that cannot write needs no lock. A cell of release 0.2.0 has no such lock.
-    private func canLock(_ root: InodeID, of volume: String, _ files: FileSystem) throws -> Bool {
-        guard !root.isHistorical, files.ownKey?.isReadOnly != true else { return false }
-        guard try files.masters.supports(.directoryLocks, Deadline(files.timeout, nil)) else {
-            log.warning("the cell runs an older release, so other nodes can also mount \(volume)")
-            return false
-        }
-        return true
     }
 
     private func directory(of record: MountRecord, _ service: VolumeService) throws -> InodeID {

@@ -1,5 +1,4 @@
-// Key files have one line per key. During a key rotation there are two. The old key comes first,
-// because older releases read only the first line.
+// Key files have one line per key. During a key rotation there are two. The old key comes first.
 //
 //   KEY CELL [tls] [client=ID authority=POINT]
 //

@@ -237,7 +237,7 @@ extension FuseOperations {
         _ cancellation: Cancellation
     ) throws(FileError) -> Bool {
         if handle.isFinished(at: offset) { return false }
-        // Nothing is renamed in a list of snapshots, and older masters report its size as 0.
+        // Nothing is renamed in a list of snapshots.
         if inode(number).isHistorical { return true }
         return try handle.hasMore(behind: offset) { () throws(FileError) in
             do throws(FileError) {

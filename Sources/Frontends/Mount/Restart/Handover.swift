@@ -67,7 +67,6 @@ struct Handover {
         case .timedOut:
             "the mount could not store its pending writes and finish its running calls before the "
                 + "deadline (`martlet health` shows the cause)"
-        case .notSupported: "the masters run an older release; upgrade all of them first"
         case .tooLarge: "the mount has more open files and locks than its recovery log can hold"
         case .accessDenied: "the mount's key is revoked or has expired"
         default:

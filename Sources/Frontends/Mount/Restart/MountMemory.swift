@@ -114,15 +114,14 @@ package final class MountMemory: @unchecked Sendable {
         return MountLock(on: root, group: group, owner: self[.lockOwner])
     }
 
-    /// Reads the field `progress` of another process's mount. A mount of release 0.2.0 has none.
+    /// Reads the field `progress` of another process's mount.
     package static func progress(in descriptor: Descriptor) -> Instant? {
         var value: Int64 = 0
         let count = pread(descriptor.number, &value, 8, off_t(8 * Field.progress.rawValue))
         return count == 8 && value != 0 ? Instant(nanoseconds: value) : nil
     }
 
-    /// The masters that the last process knew; none if that was of release 0.2.0. Two areas take
-    /// turns, so a crash leaves a whole list.
+    /// The masters that the last process knew. Two areas alternate, so a crash leaves a whole list.
     package var masters: [MasterTarget] {
         get {
             var reader = ByteReader(Array(masterArea(self[.masterLists])))

@@ -156,8 +156,6 @@ extension S3Error {
             case .tooLarge: (.entityTooLarge, "The object exceeds the largest size of a file.")
             case .listTooLong, .range: (.metadataTooLarge, "The file has too much metadata.")
             case .tooManyLinks: (.invalidRequest, "The directory has too many subdirectories.")
-            case .notSupported:
-                (.notImplemented, "The masters run an older release; upgrade all of them.")
             case .timedOut, .interrupted, .busy:
                 (.serviceUnavailable, "The cell did not answer in time; see `martlet health`.")
             case _ where failure.isRace || failure == .crossDevice:

@@ -95,7 +95,7 @@ extension FileTree {
     /// Reclaims at most `limit` rows of hidden snapshots, in equal shares by volume (V31).
     mutating func passRows(limit: Int) {
         guard let oldest = snapshots.removed.first else { return }
-        guard context.format >= Feature.metadataLimits.format else {
+        guard context.rules.has(.metadataLimits) else {
             return passRows(of: oldest, limit: limit)
         }
         // The log time stands in for a cursor, which checkpoints would have to store.

@@ -30,7 +30,7 @@ extension FileTree {
 
     /// Discards the data that lost writes may have left beyond the end of the file (K21).
     private mutating func trimTail(_ inode: InodeID) throws(FileError) -> Outcome {
-        guard context.format >= Feature.sharedWriters.format, !context.isReplay else {
+        guard context.rules.has(.sharedWriters), !context.isReplay else {
             throw .tooLarge
         }
         let slot = try fileSlot(inode)
@@ -82,7 +82,7 @@ extension FileTree {
         // The time of these writes is known, for instance because somebody set it after them.
         if new == old, file.end <= inodes[slot].size {
             // One write can take several commits, and each must change the file's tag (K11).
-            if context.format >= Feature.keptPages.format, !context.isReplay, !inodes.isPartial {
+            if context.rules.has(.keptPages), !context.isReplay {
                 noteChange(slot)
             }
             return .done(attributes(slot))
@@ -110,9 +110,7 @@ extension FileTree {
 
     /// Returns false if this tree keeps no versions.
     @discardableResult mutating func raiseContentVersion(_ slot: Int) -> Bool {
-        guard !inodes.isPartial, context.format >= Feature.contentVersions.format else {
-            return false
-        }
+        guard context.rules.has(.contentVersions) else { return false }
         inodes[slot].contentVersion &+= 1
         return true
     }

@@ -27,7 +27,7 @@ package struct RestoredFile: Sendable {
 extension FileTree {
     /// Moves deletion order numbers, truncation numbers and cookies beyond all that the cell can
     /// have issued since the dump (S8). Returns false if a truncation number would overflow.
-    package mutating func skipIdentifiers(format: UInt16) -> Bool {
+    package mutating func skipIdentifiers(rules: Rules) -> Bool {
         chunks.skipOrders(Limits.loadedIDs)
         for slot in 1...inodes.lastSlot {
             switch inodes[slot].kind {
@@ -45,16 +45,16 @@ extension FileTree {
             default: break
             }
         }
-        return skipVolumeIdentifiers(format)
+        return skipVolumeIdentifiers(rules)
     }
 
     /// Before log format 5, this also gives every snapshot a new identity.
-    private mutating func skipVolumeIdentifiers(_ format: UInt16) -> Bool {
+    private mutating func skipVolumeIdentifiers(_ rules: Rules) -> Bool {
         guard hasVolumes else { return true }
         let (barrier, skipped) = (volumes.counters.barrier.rawValue, UInt32(1 << 20))
         guard barrier < .max - 2 * skipped else { return false }
         volumes.counters.barrier = BarrierNumber(rawValue: barrier + skipped)
-        for entry in snapshots.entries where format < Feature.keptIdentities.format {
+        for entry in snapshots.entries where !rules.has(.keptIdentities) {
             snapshots.update(entry.key) {
                 $0.identity = ($0.identity ^ UInt64(barrier)) &* 0x9E37_79B9_7F4A_7C15 | 1
             }

@@ -157,7 +157,7 @@ extension FileTree {
     mutating func delegate(_ directories: [InodeID], to session: SessionID) throws(FileError)
         -> Outcome
     {
-        guard context.format >= Feature.fileDelegations.format else { throw .notSupported }
+        guard context.rules.has(.fileDelegations) else { throw .notSupported }
         var granted: [InodeID] = []
         for directory in directories {
             guard let slot = try? directorySlot(directory), isDelegable(slot),

@@ -38,7 +38,7 @@ extension FileTree {
 
     private func lockableSlot(_ request: FileLock, _ session: SessionID) throws(FileError) -> Int {
         if request.flavour == .names { return try delegableSlot(request, session) }
-        if request.flavour == .posix, context.format >= Feature.directoryLocks.format,
+        if request.flavour == .posix, context.rules.has(.directoryLocks),
             let slot = try? directorySlot(request.inode)
         {
             return slot

@@ -46,7 +46,7 @@ extension FileTree {
         guard locks.openEndCount > 0, !directories.isEmpty else { return }
         for inode in locks.lockedInodes(of: session) where isEndOpen(inode, by: session) {
             // The session keeps its orphans, and a successor needs their sizes (K32).
-            let isOrphan = context.format >= Feature.successions.format && !isLinked(inode)
+            let isOrphan = context.rules.has(.successions) && !isLinked(inode)
             if home(of: inode).map(directories.contains) ?? !isOrphan { closeEnd(of: inode) }
         }
     }

@@ -111,17 +111,6 @@ extension Change {
         default: false
         }
     }
-    /// Whether a master of an earlier log format would not decode or apply one of its locks.
-    package var hasLockOfSafeDefaults: Bool {
-        switch self {
-        case .lock(let request, _): request.needsSafeDefaults
-        case .unlock(let ranges): ranges.contains(where: \.needsSafeDefaults)
-        case .succeed(.claim(let owners)): owners.contains(where: \.needsSafeDefaults)
-        case .succeed(.replay(let changes)): changes.contains(where: \.range.needsSafeDefaults)
-        case .journal(let entries): entries.contains(where: \.change.hasLockOfSafeDefaults)
-        default: false
-        }
-    }
     /// Whether the change only returns directory delegations. From log format 3 on, a journal may
     /// contain such a change.
     package var isDelegationReturn: Bool {

@@ -18,18 +18,17 @@ package struct ChangeContext: Sendable {
     /// The master replays the change from a journal. The client has already reported success to
     /// the application, so the master cannot refuse it.
     package let isReplay: Bool
-    /// The log format of the cell; 0 in a partial tree.
-    package let format: UInt16
+    package let rules: Rules
     /// The session whose allowance covers the growth that the change causes (V8).
     var spender = SessionID.none
     /// The label of that session, and the process that removes a name.
     package var client = ""
     var remover: Remover?
 
-    package init(time: Timestamp, isReplay: Bool = false, format: UInt16 = 0) {
+    package init(time: Timestamp, isReplay: Bool = false, rules: Rules) {
         self.time = time
         self.isReplay = isReplay
-        self.format = format
+        self.rules = rules
     }
 }
 
@@ -61,9 +60,10 @@ package struct FileTree: Sendable {
     /// the last metadata restore; 0 if there was none.
     package internal(set) var firstTruncation: UInt32 = 0
     /// The context of the change in progress.
-    var context = ChangeContext(time: .zero)
+    var context: ChangeContext
 
     init(isPartial: Bool, lastOrder: UInt64 = 0) {
+        context = ChangeContext(time: .zero, rules: isPartial ? .mount : Rules(format: 0))
         inodes = InodeTable(isPartial: isPartial)
         chunks = ChunkMap(isPartial: isPartial, lastOrder: lastOrder)
     }

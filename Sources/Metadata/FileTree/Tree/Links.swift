@@ -57,17 +57,17 @@ extension FileTree {
     /// A writer's fast clock advances the ctime as well.
     func isDatedAhead(_ slot: Int) -> Bool {
         inodes[slot].modified > inodes[slot].changed
-            && (inodes.isPartial || context.format >= Feature.futureTimes.format)
+            && context.rules.has(.futureTimes)
     }
     /// Whether inodes can be far ahead of the date, because it was set back (M23).
     @inline(__always) var correctsDates: Bool {
-        inodes.isPartial || context.format >= Feature.correctedDates.format
+        context.rules.has(.correctedDates)
     }
     /// Updates ctime. Clients order replies by ctime, so it strictly increases.
     mutating func noteChange(_ slot: Int) {
         let last = inodes[slot].changed
         // A journal or an earlier step of this change may have used the log time already (K38).
-        let isTie = last == context.time && context.format >= Feature.publications.format
+        let isTie = last == context.time && context.rules.has(.publications)
         let isAhead = last > context.time && correctsDates
         inodes[slot].changed =
             isAhead || isTie && !context.isReplay
@@ -97,7 +97,7 @@ extension FileTree {
         }
         let delegatesFile =
             creation.isHeld && creation.kind == .file
-            && context.format >= Feature.fileDelegations.format
+            && context.rules.has(.fileDelegations)
         let hasRoom = creation.isHeld && locks.hasRoom(for: session)
         if creation.isHeld, !delegatesFile, creation.kind != .directory { throw .invalid }
         if creation.isHeld, !delegatesFile, !hasRoom { throw .noLocks }

@@ -17,7 +17,8 @@ extension FileTree {
         }
         do throws(FileError) {
             try validate(entry.change)
-            return try perform(entry.change, by: session, ChangeContext(time: entry.time))
+            return try perform(
+                entry.change, by: session, ChangeContext(time: entry.time, rules: .mount))
         } catch {
             return .failed(error)
         }

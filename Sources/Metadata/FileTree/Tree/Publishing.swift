@@ -12,7 +12,7 @@ extension FileTree {
 
     mutating func publish(_ request: Publishing, by session: SessionID) throws(FileError) -> Outcome
     {
-        guard context.format >= Feature.publications.format else { throw .notSupported }
+        guard context.rules.has(.publications) else { throw .notSupported }
         let new = request.publication
         let first = try directorySlot(new.parent)
         if request.marksDirectory { return try mark(new, in: first) }
@@ -56,7 +56,7 @@ extension FileTree {
     }
 
     private mutating func mark(_ new: Publication, in parent: Int) throws(FileError) -> Outcome {
-        guard context.format >= Feature.directoryConditions.format else { throw .invalid }
+        guard context.rules.has(.directoryConditions) else { throw .invalid }
         guard let entry = find(new.name, in: parent) else { throw .notFound }
         guard try holds(new.condition, for: entry) else { return .unmet }
         guard inodes[known(entry)].kind == .directory else { throw .notDirectory }
@@ -112,7 +112,7 @@ extension FileTree {
     {
         let isCut = new.size < max(inodes[slot].size, file.end)
         // A frozen chunk would keep the tail, and its clones would share that (V39).
-        let mayFreeze = !isCut || context.format < Feature.safeDefaults.format
+        let mayFreeze = !isCut || !context.rules.has(.safeDefaults)
         let freezes = new.freezes && inodes[slot].volume != .none && mayFreeze
         if freezes, chunks.cuts[file.inode] != nil { return false }
         thaw(slot)
@@ -153,7 +153,7 @@ extension FileTree {
     }
 
     mutating func remove(_ removal: Removal) throws(FileError) -> Outcome {
-        guard context.format >= Feature.publications.format else { throw .notSupported }
+        guard context.rules.has(.publications) else { throw .notSupported }
         let parent = try directorySlot(removal.place.parent)
         guard let entry = find(removal.place.name, in: parent) else { throw .notFound }
         guard try holds(removal.condition, for: entry) else { return .unmet }

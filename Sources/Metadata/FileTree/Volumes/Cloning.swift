@@ -46,7 +46,7 @@ extension FileTree {
 
     /// Throws notSupported, for which the caller copies the file.
     private func requireNoHiddenData(in file: InodeID) throws(FileError) {
-        guard context.format >= Feature.safeDefaults.format else { return }
+        guard context.rules.has(.safeDefaults) else { return }
         guard try hiddenChunks(of: file).isEmpty else { throw .notSupported }
     }
 
@@ -103,7 +103,7 @@ extension FileTree {
                 guard target.kind == source.version.record.kind else { throw .invalid }
                 guard
                     target.flags.isDisjoint(with: .settable)
-                        || context.format < Feature.cloneFlags.format
+                        || !context.rules.has(.cloneFlags)
                 else { throw .notPermitted }
                 guard target.truncation < .max - UInt32(2 * items.count) else { throw .tooLarge }
             }
@@ -155,7 +155,7 @@ extension FileTree {
         (inodes[slot].accessed, inodes[slot].modified) = (old.modified, old.modified)
         inodes[slot].mode = old.mode
         let kept: InodeFlags =
-            context.format >= Feature.safeDefaults.format ? [.sparse, .linkable] : .sparse
+            context.rules.has(.safeDefaults) ? [.sparse, .linkable] : .sparse
         inodes[slot].flags = old.flags.subtracting(kept).union(
             inodes[slot].flags.intersection(kept))
         if !old.flags.isDisjoint(with: .settable) { inodes.noteFlagged() }

@@ -77,10 +77,10 @@ extension FileTree {
         calendar.logTime(of: context.time) + .seconds(Int64(volumes.storage(of: volume).coldAfter))
     }
 
-    package mutating func passColdBarrier(of id: VolumeID, at time: Timestamp, format: UInt16)
+    package mutating func passColdBarrier(of id: VolumeID, at time: Timestamp, rules: Rules)
         -> Outcome
     {
-        context = ChangeContext(time: time, format: format)
+        context = ChangeContext(time: time, rules: rules)
         do throws(Refusal) {
             let old = try active(id).cold
             guard old.remaining > 0, old.due <= calendar.logTime(of: time) else { return .done }

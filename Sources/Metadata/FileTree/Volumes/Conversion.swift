@@ -25,7 +25,7 @@ package struct SessionCensus: Sendable {
 }
 
 extension ChangeContext {
-    var hasConcurrentConversions: Bool { format >= Feature.concurrentConversions.format }
+    var hasConcurrentConversions: Bool { rules.has(.concurrentConversions) }
 }
 
 extension FileTree {

@@ -14,11 +14,11 @@ package struct DeletedAccess {
 
     package init(
         _ tree: FileTree, _ scope: UserScope = UserScope(), key: ClientKey? = nil,
-        session: SessionID = .none, format: UInt16
+        session: SessionID = .none, rules: Rules
     ) {
         (self.tree, self.scope, self.key, self.session) = (tree, scope, key, session)
         base = scope.base == .root ? key?.root ?? .root : scope.base
-        checksOrigin = format >= Feature.deletedOrigins.format
+        checksOrigin = rules.has(.deletedOrigins)
     }
 
     private var isUnrestricted: Bool { key == nil && scope.user == 0 && base == .root }

@@ -3,7 +3,7 @@
 import Base
 
 extension ChangeContext {
-    var hasDeletedDetails: Bool { format >= Feature.deletedOrigins.format }
+    var hasDeletedDetails: Bool { rules.has(.deletedOrigins) }
 }
 
 extension FileTree {

@@ -43,7 +43,7 @@ extension FileTree {
     /// Whether a deleted file must stay in its volume's footprint for now. A late write to it could
     /// otherwise follow the handover of a lock, or a snapshot that covers both volumes.
     func awaitsFence(toMoveFrom old: VolumeID, to new: VolumeID) -> Bool {
-        guard old != new, context.format >= Feature.footprints.format else { return false }
+        guard old != new, context.rules.has(.footprints) else { return false }
         return expiredLeases.contains { lease in
             guard lease.volume == old else { return false }
             return volumes.chain(old).contains { volumes.covers($0.key, new) }

@@ -8,11 +8,12 @@ package import Base
 extension FileTree {
     /// Takes a due snapshot, and expires the oldest of its kind.
     package mutating func takeScheduledSnapshot(
-        of id: VolumeID, identity: UInt64, at time: Timestamp, format: UInt16
+        of id: VolumeID, identity: UInt64, at time: Timestamp, rules: Rules
     ) -> Outcome {
-        guard let kind = volumes[id]?.dueSnapshot(at: time, format: format)?.kind else {
-            return .done
-        }
+        var scheduled = volumes[id]
+        // Under log format 3, a mirror follows its schedule between streams.
+        if !rules.has(.retention), scheduled?.mirror?.incoming == 0 { scheduled?.mirror = nil }
+        guard let kind = scheduled?.dueSnapshot(at: time)?.kind else { return .done }
         var replaced: [BarrierNumber] = []
         if let volume = volumes[id], metadata(in: id).isAtLimit {
             // The history of the last snapshot could otherwise keep the volume at its limit.
@@ -21,7 +22,7 @@ extension FileTree {
                 missedPeriods(kind, of: volume, at: time) >= volume.schedule.kept[kind]
             else { return .refused(Refusal(.metadataLimit, 0)) }
         }
-        context = ChangeContext(time: time, format: format)
+        context = ChangeContext(time: time, rules: rules)
         do throws(Refusal) {
             let name = VolumeSnapshot.name(of: kind, at: time)
             try manage(.snapshot(id, name: name, kind, identity: identity), by: .none)
@@ -50,7 +51,7 @@ extension FileTree {
     /// Applies a change that may alter the schedule. A new kind is due at once. The snapshots of a
     /// removed kind expire at the end of the period, as after any other reduction.
     mutating func reschedule(_ id: VolumeID, _ change: (inout Volume) -> Void) {
-        let (time, isCurrent) = (context.time, context.format >= Feature.retention.format)
+        let (time, isCurrent) = (context.time, context.rules.has(.retention))
         volumes.update(id) { volume in
             let old = volume.schedule.kept
             change(&volume)
@@ -123,7 +124,7 @@ extension FileTree {
 
     /// Applies a mirror's schedule between streams. It spares the kinds that it does not name.
     mutating func expireMirror(_ id: VolumeID) {
-        guard context.format >= Feature.retention.format, let volume = volumes[id],
+        guard context.rules.has(.retention), let volume = volumes[id],
             let mirror = volume.mirror
         else { return }
         volumes.update(id) { $0.supplement.isRetiring = PerPeriod(repeating: false) }

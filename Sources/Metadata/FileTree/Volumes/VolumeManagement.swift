@@ -176,7 +176,7 @@ extension FileTree {
         case .mirror(let id, var state):
             if state == nil, volumes[id]?.mirror != nil { note(.volumePromoted, of: id) }
             state?.receiver = session
-            if context.format >= Feature.retention.format {
+            if context.rules.has(.retention) {
                 let since = state.map { _ in volumes[id]?.supplement.mirrorSince ?? context.time }
                 volumes.update(id) { $0.supplement.mirrorSince = since }
             }
@@ -244,7 +244,7 @@ extension FileTree {
         guard new != old else { return }
         if new.goal != old.goal { try passGoalBarrier(of: id) }
         let hasGrace =
-            context.format >= Feature.volumeNotes.format
+            context.rules.has(.volumeNotes)
             && new.keepDeletedSeconds != old.keepDeletedSeconds
         let retentions = (hasGrace ? volumes.covered(by: id) : []).map {
             ($0, volumes.keepDeletedSeconds(in: $0))
@@ -273,15 +273,15 @@ extension FileTree {
     /// Whether deleted files, snapshots or removed volumes are due. Without a scope, this visits
     /// every volume.
     package func hasExpired(
-        at time: Timestamp, format: UInt16, isShortOfSpace: Bool, scope: ExpiryScope? = nil
+        at time: Timestamp, rules: Rules, isShortOfSpace: Bool, scope: ExpiryScope? = nil
     ) -> Bool {
-        !unusedVolumes(format: format).isEmpty
+        !unusedVolumes(rules: rules).isEmpty
             || hasExpired(
-                scope, ChangeContext(time: time, format: format), isShortOfSpace: isShortOfSpace)
+                scope, ChangeContext(time: time, rules: rules), isShortOfSpace: isShortOfSpace)
     }
     /// Some removed volumes to which no lease, history row or other volume refers (V28).
-    private func unusedVolumes(format: UInt16) -> [VolumeID] {
-        let countsRows = format >= Feature.concurrentConversions.format
+    private func unusedVolumes(rules: Rules) -> [VolumeID] {
+        let countsRows = rules.has(.concurrentConversions)
         let unused = volumes.index.volumes(.removed, in: 0...UInt64.max).filter { id in
             (countsRows ? history.bytes(in: id) == 0 : !mayHaveRows(id))
                 && !volumes.index.contains(.nested, UInt64(id.rawValue)) && !leases.isHeld(in: id)
@@ -297,14 +297,14 @@ extension FileTree {
 
     /// Does a bounded amount of each kind of background work.
     package mutating func maintain(
-        at time: Timestamp, format: UInt16, isShortOfSpace: Bool, scope: ExpiryScope?,
+        at time: Timestamp, rules: Rules, isShortOfSpace: Bool, scope: ExpiryScope?,
         _ sessions: () -> SessionCensus
     ) {
-        context = ChangeContext(time: time, format: format)
+        context = ChangeContext(time: time, rules: rules)
         convert(limit: Self.step.inodes, sessions)
         passRows(limit: Self.step.rows)
         expire(scope, isShortOfSpace: isShortOfSpace, limit: Self.step.rows)
-        for unused in unusedVolumes(format: format) { volumes.forget(unused) }
+        for unused in unusedVolumes(rules: rules) { volumes.forget(unused) }
     }
     /// Deleted files are kept for their full time after a forward jump of the clock.
     package mutating func noteClockJump(at time: Timestamp) {

@@ -48,7 +48,7 @@ extension FileTree {
     /// leader's own check misses concurrent changes that it has not yet applied. Only the leader
     /// knows which nameless files are open, so this check treats all nameless files as open.
     private func awaitsOrphans(_ change: Change) -> Bool {
-        context.format >= Feature.quotaRetries.format
+        context.rules.has(.quotaRetries)
             && fits(change, withoutOrphansSince: context.time.orphanHorizon) { _ in true }
     }
 
@@ -177,7 +177,7 @@ extension FileTree {
     mutating func perform(_ change: VolumeChange, by session: SessionID) throws(FileError)
         -> Outcome
     {
-        guard context.format >= change.format else { throw .notSupported }
+        guard context.rules.has(change.rule) else { throw .notSupported }
         switch change {
         case .acquire(let volume, let number, let need):
             guard volumes[volume]?.state ?? .removed != .removed else { throw .notFound }

@@ -34,7 +34,7 @@ struct PinnedLayer: Keyed, Sendable {
 
 package struct ArchiveState: Sendable {
     /// The log gets no further chunk while the archive has this many. A checkpoint still does.
-    /// With `Feature.largeCheckpoints`, the log may have this many more than the checkpoints.
+    /// From log format 5 on, the log may have this many more than the checkpoints.
     private static let chunkLimit = 8_192
     /// The chunks in the archive's item of a checkpoint. Each further one is an item of its own.
     private static let chunksPerItem = 16_384
@@ -110,7 +110,7 @@ package struct ArchiveState: Sendable {
 
     /// Returns the chunks to delete, or nil if the step does not fit the state.
     fileprivate mutating func apply(
-        _ step: ArchiveStep, at position: HistoryPosition, _ time: Timestamp, format: UInt16
+        _ step: ArchiveStep, at position: HistoryPosition, _ time: Timestamp, rules: Rules
     ) -> [ArchiveChunk]? {
         guard (id == nil) == (step == .start) else { return nil }
         switch step {
@@ -119,7 +119,7 @@ package struct ArchiveState: Sendable {
             (isEnabled, changed, behindSince) = (true, position.slot, time)
             return []
         case .allocate(let place, let set):
-            guard !place.isLog || hasRoomForLog(format: format) else { return nil }
+            guard !place.isLog || hasRoomForLog(rules: rules) else { return nil }
             defer {
                 chunks.append(ArchiveChunk(id: ChunkID(archivedAt: time), set: set, place: place))
             }
@@ -146,10 +146,10 @@ package struct ArchiveState: Sendable {
         }
     }
 
-    private func hasRoomForLog(format: UInt16) -> Bool {
+    private func hasRoomForLog(rules: Rules) -> Bool {
         guard chunks.count >= Self.chunkLimit else { return true }
         let ofLog = chunks.count(where: \.place.isLog)
-        return format >= Feature.largeCheckpoints.format
+        return rules.has(.largeCheckpoints)
             && ofLog < chunks.count - ofLog + Self.chunkLimit
     }
 
@@ -212,7 +212,7 @@ extension MasterState {
     mutating func apply(_ step: ArchiveStep) -> Outcome {
         if case .allocate(_, let set) = step, cluster.set(set) == nil { return .conflict }
         let position = HistoryPosition(restores: restore.count, slot: applied)
-        guard let unused = archive.apply(step, at: position, time, format: format) else {
+        guard let unused = archive.apply(step, at: position, time, rules: rules) else {
             return .conflict
         }
         for chunk in unused { deleteUncounted(LayoutChunk(chunk: chunk.id, set: chunk.set)) }

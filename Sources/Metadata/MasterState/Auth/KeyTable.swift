@@ -117,8 +117,8 @@ package struct KeyTable: Sendable {
         return true
     }
 
-    private func checkRoom(for key: ClientKey, format: UInt16) throws(Refusal) {
-        let total = format < Feature.keyLists.format ? ClientKey.bound : ClientKey.limitWithTokens
+    private func checkRoom(for key: ClientKey, rules: Rules) throws(Refusal) {
+        let total = !rules.has(.keyLists) ? ClientKey.bound : ClientKey.limitWithTokens
         guard keys.count < total else { throw Refusal(.tooManyKeys, UInt64(total)) }
         guard key.isToken || clientKeyCount < ClientKey.limit else {
             throw Refusal(.tooManyKeys, UInt64(ClientKey.limit))
@@ -158,7 +158,7 @@ package struct KeyTable: Sendable {
     // MARK: Keys
 
     mutating func allow(
-        _ key: ClientKey, at time: Timestamp, format: UInt16, _ events: inout EventLog
+        _ key: ClientKey, at time: Timestamp, rules: Rules, _ events: inout EventLog
     )
         throws(Refusal)
     {
@@ -166,14 +166,14 @@ package struct KeyTable: Sendable {
             key.path.utf8.count <= ClientKey.pathLength, key.user == .none,
             key.sealed.count <= ClientKey.sealedLength,
             !key.managesVolumes
-                || format >= Feature.volumeKeys.format && !key.isReadOnly && !key.isToken,
-            key.owner == nil || format >= Feature.keyOwners.format && !key.isToken,
+                || rules.has(.volumeKeys) && !key.isReadOnly && !key.isToken,
+            key.owner == nil || rules.has(.keyOwners) && !key.isToken,
             key.owner?.umask ?? 0 <= 0o777, !key.hasEnded(at: time)
         else { throw Refusal(.badSetting, 0) }
         guard !keys.contains(key.id), !names.contains(key.name) else {
             throw Refusal(.usedName, 0)
         }
-        try checkRoom(for: key, format: format)
+        try checkRoom(for: key, rules: rules)
         insert(key)
         _ = forgetExpiredKey(key.name)
         events.note(.keyMade, 0, key.name)
@@ -196,12 +196,12 @@ package struct KeyTable: Sendable {
     }
 
     /// Remembers the client keys that the tick is about to remove.
-    mutating func retainExpired(at time: Timestamp, format: UInt16, _ events: inout EventLog) {
+    mutating func retainExpired(at time: Timestamp, rules: Rules, _ events: inout EventLog) {
         for key in ended(at: time) where !key.isToken {
             rememberExpired(key)
             events.note(.keyExpired, 0, key.name)
         }
-        let limit = format < Feature.keyLists.format ? ClientKey.bound : ClientKey.limit
+        let limit = !rules.has(.keyLists) ? ClientKey.bound : ClientKey.limit
         let excess = max(0, expiredKeys.count - limit)
         for key in expiredKeys.prefix(excess) { expiredNames.remove(key.name) }
         expiredKeys.removeFirst(excess)
@@ -220,14 +220,14 @@ package struct KeyTable: Sendable {
     }
 
     mutating func renew(
-        _ name: String, _ seconds: UInt32, at time: Timestamp, format: UInt16,
+        _ name: String, _ seconds: UInt32, at time: Timestamp, rules: Rules,
         _ events: inout EventLog
     ) throws(Refusal) {
         let live = self.key(named: name)
         guard var key = live ?? expiredNames[name]?.value, !key.isToken,
             live != nil || !keys.contains(key.id)
         else { throw Refusal(.unknownKey, 0) }
-        if live == nil { try checkRoom(for: key, format: format) }
+        if live == nil { try checkRoom(for: key, rules: rules) }
         key.until = seconds == 0 ? .zero : time + .seconds(Int64(seconds))
         insert(key)
         _ = forgetExpiredKey(name)

@@ -2,8 +2,7 @@
 //
 // Invariants:
 //  1. Events are derived from commands as they are applied, so every master has the same ones.
-//  2. The log holds no event that is newer than the log format: older masters must be able to
-//     read the state.
+//  2. The log holds no event that is newer than the log format.
 
 package import Base
 
@@ -14,14 +13,14 @@ private let mergeDistance = 16
 package struct EventLog: Sendable {
     /// In ascending order of their numbers.
     package private(set) var all: [CellEvent] = []
-    /// The time and the log format of the command that is being applied.
+    /// The time and the rules of the command that is being applied.
     private var time = Timestamp.zero
-    private var format: UInt16 = 0
+    private var rules = Rules(format: 0)
     /// The label of the client that sent the command.
     var author: String?
 
-    mutating func advance(to time: Timestamp, format: UInt16) {
-        (self.time, self.format, author) = (time, format, nil)
+    mutating func advance(to time: Timestamp, rules: Rules) {
+        (self.time, self.rules, author) = (time, rules, nil)
     }
 
     /// The first page of the events after a number.
@@ -38,8 +37,8 @@ package struct EventLog: Sendable {
         _ kind: CellEvent.Kind, _ subject: UInt64, _ name: String = "", remarks: [String] = [],
         merges: Bool = true
     ) {
-        guard format >= kind.format else { return }
-        let isAudit = format >= Feature.eventAuthors.format
+        guard rules.has(kind.rule) else { return }
+        let isAudit = rules.has(.eventAuthors)
         let remarks = isAudit ? remarks + (author.map { ["by \($0)"] } ?? []) : []
         let bytes = Array(CellEvent.name(name, remarks: remarks).utf8)
         let isLong = bytes.count > CellEvent.nameLength

@@ -195,7 +195,7 @@ extension MasterState {
         settings.unconfirmGoal()
         elections = ElectionHistory()
         archive.startOver(from: HistoryPosition(restores: restore.count, slot: slot ?? applied))
-        let isUnused = unusedRestore != nil && format >= Feature.repeatedRestores.format
+        let isUnused = unusedRestore != nil && rules.has(.repeatedRestores)
         restore = RestoreState(
             count: restore.count + 1, skipped: isUnused ? (restore.load?.skipped ?? 0) + 1 : 0,
             sets: cluster.setTable.packed.map(\.key))
@@ -236,7 +236,7 @@ extension MasterState {
         sessions.skipIdentifiers(fencing: ended)
         cluster.skipIdentifiers()
         scrubs.skipIdentifiers()
-        guard tree.skipIdentifiers(format: format) else { return "a file was truncated too often" }
+        guard tree.skipIdentifiers(rules: rules) else { return "a file was truncated too often" }
         tree.setRestoreCount(count)
         return nil
     }
@@ -256,7 +256,7 @@ extension MasterState {
         }
         let own = Set(archive.chunks.map(\.id))
         for place in leftovers.chunks {
-            let isOrphan = format >= Feature.orphanedChunks.format && isOrphaned(place)
+            let isOrphan = rules.has(.orphanedChunks) && isOrphaned(place)
             if isOrphan || place.chunk.isArchive && !own.contains(place.chunk) { continue }
             throw Refusal(.changedSet, place.set.rawValue)
         }
@@ -279,7 +279,7 @@ extension MasterState {
         else { return .conflict }
         restore.noteAdopted(configuration.set, base: base)
         // The audit of the restored files reports what the set lacks.
-        if format >= Feature.lostSets.format { cluster.waiveNumber(of: configuration.set) }
+        if rules.has(.lostSets) { cluster.waiveNumber(of: configuration.set) }
         return .set(configuration)
     }
 }

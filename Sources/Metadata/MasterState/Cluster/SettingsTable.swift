@@ -1,8 +1,7 @@
 // Cell-wide settings: the log format, the policy, maintenance windows and muted health codes.
 //
 // Invariants:
-//  1. A state of format 0 has none of these, because masters of the previous release must be able
-//     to read it.
+//  1. A state of format 0 has none of these.
 //  2. Only `setGoal` lowers the goal.
 
 package import Base
@@ -15,7 +14,7 @@ package struct SettingsTable: Sendable {
     package var values: CellSettings { facts.settings }
     /// The goal to which sets may shrink; nil until the log has one.
     package var enforcedGoal: Redundancy? {
-        facts.format >= Feature.policy.format && policy.isSeeded
+        Rules(format: facts.format).has(.policy) && policy.isSeeded
             ? Redundancy(stored: policy.goal) : nil
     }
 
@@ -151,7 +150,7 @@ package struct SettingsTable: Sendable {
     mutating func readFacts(_ reader: inout ByteReader) throws(DecodeError) {
         guard facts == CellFacts() else { throw .invalid(field: "facts", value: 0) }
         facts = try CellFacts(from: &reader)
-        guard facts.format <= Feature.newestFormat else {
+        guard Release.current.rules.includes(format: facts.format) else {
             throw .version("format of the log", found: UInt64(facts.format))
         }
     }

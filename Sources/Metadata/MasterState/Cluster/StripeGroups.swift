@@ -133,7 +133,7 @@ extension MasterState {
     mutating func perform(
         storage change: VolumeChange, by session: SessionID, _ context: ChangeContext
     ) throws(FileError) -> Outcome? {
-        guard format >= Feature.coding.format else { return nil }
+        guard rules.has(.coding) else { return nil }
         switch change {
         case .setStorage(let volume, let options):
             if let refusal = refusal(of: options, for: volume) { return .refused(refusal) }

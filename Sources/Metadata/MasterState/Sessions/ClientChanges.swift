@@ -19,10 +19,10 @@ extension MasterState {
             let change = try permitted(change, by: id)
             // The leader recalls the conflicting delegation (K1).
             if tree.obstacle(to: change, of: id) != nil { return .retry }
-            if format >= Feature.orphanOwners.format, tree.usesForeignOrphan(change, by: id) {
+            if rules.has(.orphanOwners), tree.usesForeignOrphan(change, by: id) {
                 throw FileError.stale
             }
-            outcome = try perform(change, by: id, ChangeContext(time: date, format: format))
+            outcome = try perform(change, by: id, ChangeContext(time: date, rules: rules))
         } catch {
             outcome = .failed(error)
         }
@@ -39,7 +39,7 @@ extension MasterState {
         }
         var key = keys.key(of: session)
         if case .volume(.acquire(let id, _, _)) = change,
-            format >= Feature.concurrentConversions.format
+            rules.has(.concurrentConversions)
         {
             // This precedes the key's check, because a key no longer reaches a removed volume.
             if tree.isOutdated(label: id, of: session) { throw .notFound }
@@ -85,7 +85,7 @@ extension MasterState {
             for offset in accepted { cluster.addChunk(to: sets[offset]) }
             return try tree.allocate(inode, first, sets, at: accepted)
         case .volume(.overlay(let inode, let index, let set))
-        where format >= Feature.overlays.format:
+        where rules.has(.overlays):
             // If the set cannot take the chunk, the file is only thawed.
             _ = try perform(.allocate(inode, first: index, sets: [set]), by: session, context)
         case .lock(let lock, _) where lock.flavour == .placement:
@@ -130,7 +130,7 @@ extension MasterState {
         if case .publish(let request) = change, outcome.isSuccess {
             for number in request.numbers { cluster.note(number) }
         }
-        guard outcome.isSuccess, format >= Feature.orphanHandover.format else { return outcome }
+        guard outcome.isSuccess, rules.has(.orphanHandover) else { return outcome }
         for (file, holders) in kept {
             for holder in holders {
                 if let key = keys.key(of: holder) {
@@ -164,14 +164,14 @@ extension MasterState {
     }
 
     private mutating func replay(_ entry: JournalEntry, by session: SessionID) -> Outcome {
-        let isReturn = entry.change.isDelegationReturn && format >= Feature.fileDelegations.format
+        let isReturn = entry.change.isDelegationReturn && rules.has(.fileDelegations)
         guard entry.change.isForJournals || isReturn, tree.mayExecute(entry.change, by: session)
         else {
             return .failed(.notPermitted)
         }
         // The client may not have heard of a correction yet, and has already shown this time.
         let latest = tree.calendar.latestDate(at: time) + Limits.journalDrift
-        let context = ChangeContext(time: min(entry.time, latest), isReplay: true, format: format)
+        let context = ChangeContext(time: min(entry.time, latest), isReplay: true, rules: rules)
         do throws(FileError) {
             return try perform(permitted(entry.change, by: session), by: session, context)
         } catch {
@@ -190,7 +190,7 @@ extension MasterState {
         else { return .failed(.accessDenied) }
         let held = keys.sessionCounts[Tenant(key: keyID)]
         let hasRoom = Tenant.hasRoom(
-            holding: format >= Feature.sessionShares.format ? held : 0,
+            holding: rules.has(.sessionShares) ? held : 0,
             total: sessions.count, limit: Limits.sessions - Limits.keptSessions)
         guard known != nil || hasRoom else { return .failed(.busy) }
         let outcome = sessions.open(nonce, label, at: time, date: date)
@@ -246,7 +246,7 @@ extension MasterState {
     /// The context in which the masters complete the changes of a lost session. Logs before format
     /// 6 did so under the rules of format 0, which keep no content versions.
     var recoveryContext: ChangeContext {
-        ChangeContext(time: date, format: format >= Feature.safeDefaults.format ? format : 0)
+        ChangeContext(time: date, rules: rules.has(.safeDefaults) ? rules : Rules(format: 0))
     }
 
     /// Frees the write leases of the sessions that every set fences, up to a version of the list.
@@ -261,7 +261,7 @@ extension MasterState {
 
     /// The deleted files that a session reaches with its key.
     package func deletedFiles(in scope: UserScope, for session: SessionID) -> DeletedAccess {
-        DeletedAccess(tree, scope, key: keys.key(of: session), session: session, format: format)
+        DeletedAccess(tree, scope, key: keys.key(of: session), session: session, rules: rules)
     }
 
     /// The lowest version of the fence list that a write lease waits for.

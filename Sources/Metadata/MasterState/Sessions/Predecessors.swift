@@ -53,7 +53,7 @@ package struct Predecessors: Sendable {
 
 extension MasterState {
     mutating func perform(_ step: Succession, by session: SessionID) throws(FileError) -> Outcome {
-        guard format >= Feature.successions.format else { throw .notSupported }
+        guard rules.has(.successions) else { throw .notSupported }
         let earlier = predecessors.of(session)
         switch step {
         case .supersede(let old, let nonce, let isSettled):

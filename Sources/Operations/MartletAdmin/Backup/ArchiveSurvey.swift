@@ -85,7 +85,7 @@ final class ArchiveSurvey {
         failures.append(reason)
     }
 
-    /// The chunks that a restore has orphaned, up to about `limit`. Older releases list none.
+    /// The chunks that a restore has orphaned, up to about `limit`.
     func orphans(limit: Int, _ admin: Admin) throws(MartletError) -> Set<LayoutChunk> {
         var found: Set<LayoutChunk> = []
         for (disk, address) in addresses {
@@ -93,7 +93,7 @@ final class ArchiveSurvey {
             var cursor: UInt32? = 0
             while found.count < limit, let first = cursor,
                 case .chunks(let chunks, let next)? = ask(disk, .chunks(from: first)),
-                case .orphans(let orphans)? = try admin.reply(to: .orphans(chunks), "meta discard")
+                case .orphans(let orphans) = try admin.reply(to: .orphans(chunks), "meta discard")
             {
                 found.formUnion(orphans)
                 cursor = next
@@ -125,9 +125,10 @@ final class ArchiveSurvey {
 }
 
 extension Admin {
-    /// Nil if the leader runs an older release.
-    func archiveStatus() throws(MartletError) -> ArchiveStatus? {
-        guard case .archive(let status)? = try reply(to: .archive) else { return nil }
+    func archiveStatus() throws(MartletError) -> ArchiveStatus {
+        guard case .archive(let status) = try reply(to: .archive) else {
+            throw MartletError(file: .io, "archive")
+        }
         return status
     }
 }

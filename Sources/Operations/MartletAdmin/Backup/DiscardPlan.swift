@@ -25,7 +25,7 @@ package struct DiscardPlan {
 
     /// With `ignoresArchive`, an archive that is newer than the dump is discarded too.
     package init(_ admin: Admin, ignoresArchive: Bool, timeout: Interval) throws(MartletError) {
-        guard let status = try admin.archiveStatus() else { throw .olderMasters }
+        let status = try admin.archiveStatus()
         sets = try admin.operations().unknownSets
         guard let loaded = status.restoredFrom else {
             if sets.isEmpty { return }

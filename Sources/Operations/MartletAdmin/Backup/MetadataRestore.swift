@@ -115,7 +115,8 @@ package struct MetadataRestore {
 
     /// Advice for the operator if the disks hold newer metadata than the restored dump.
     package static func newerArchive(_ admin: Admin) throws(MartletError) -> String? {
-        guard let status = try admin.archiveStatus(), status.restoredFrom != nil else {
+        let status = try admin.archiveStatus()
+        guard status.restoredFrom != nil else {
             return nil
         }
         let survey = try ArchiveSurvey(admin, timeout: Limits.requestTimeout)

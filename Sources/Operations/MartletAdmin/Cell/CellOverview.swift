@@ -12,15 +12,13 @@ package struct CellOverview: Sendable {
     let summary: SetSummary
     let operations: CellOperations
     let facts: CellFacts
-    /// Empty if the leader runs an older release.
     let diagnostics: CellDiagnostics
     package var storage = StorageFacts()
     /// Only `martlet health` fetches these.
     package var archive = ArchiveStatus()
     package var gray = GrayFaults()
     package var space = SpaceFacts()
-    /// Nil if the leader runs an older release.
-    package var hosts: HostFacts? = HostFacts()
+    package var hosts = HostFacts()
     /// The network addresses that accept connections although their servers are down.
     package var listening: Set<String> = []
     /// Sorted by name.

@@ -9,8 +9,7 @@ package import Wire
 
 /// Answers the queries about sets. `Admin` asks the leader.
 package protocol SetSource {
-    /// Nil if the leader runs an older release.
-    func reply(to query: CellQuery, _ what: String) throws(MartletError) -> CellReply?
+    func reply(to query: CellQuery, _ what: String) throws(MartletError) -> CellReply
     func map(after last: SetID) throws(MartletError) -> SetMap
 }
 
@@ -32,13 +31,10 @@ extension SetSource {
         var items: [Item] = []
         var cursor = SetID(rawValue: 0)
         while true {
-            guard let page = try reply(to: query(cursor), "sets").flatMap(page),
+            guard let page = page(try reply(to: query(cursor), "sets")),
                 page.next.map({ $0 > cursor }) ?? true
             else {
-                throw MartletError(
-                    .failed,
-                    "the leader did not list the replica sets, probably because a master of an "
-                        + "older release has just taken over: run the command again")
+                throw MartletError(file: .io, "sets")
             }
             items += page.items
             guard let next = page.next else { return items }
@@ -85,7 +81,7 @@ extension CellOverview {
         guard storage.isEnabled else { return [] }
         var found: [SetID: GroupStatus] = [:]
         for page in ids.batches(of: GroupStatus.page) {
-            guard case .groups(let groups)? = try source.reply(to: .groups(page), "groups") else {
+            guard case .groups(let groups) = try source.reply(to: .groups(page), "groups") else {
                 throw MartletError(file: .io, "groups")
             }
             for group in groups { found[group.id] = group }

@@ -47,10 +47,10 @@ package struct HealthReport: PlainReport {
     /// Without `withPaths`, damaged files are named by inode, which avoids a walk of the tree.
     package init(_ admin: Admin, withPaths: Bool) throws(MartletError) {
         var overview = try admin.overview(with: [])
-        overview.archive = try admin.archiveStatus() ?? ArchiveStatus()
+        overview.archive = try admin.archiveStatus()
         if case .grayFaults(let gray) = try admin.reply(to: .grayFaults) { overview.gray = gray }
         if case .space(let space) = try admin.reply(to: .space) { overview.space = space }
-        overview.hosts = try admin.hosts()
+        overview.hosts = try admin.hosts(of: overview)
         overview.listening = overview.findListeners()
         try self.init(
             overview, admin, try DamagedFile.all(overview, admin, withPaths: withPaths),

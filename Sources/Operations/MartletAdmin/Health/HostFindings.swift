@@ -6,8 +6,7 @@ import Placement
 import Wire
 
 extension CellOverview {
-    private var releases: [OlderRelease] { hosts?.releases ?? [] }
-    private var hangingMasters: [HostFault] { (hosts?.faults ?? []).filter(\.report.logHangs) }
+    private var hangingMasters: [HostFault] { hosts.faults.filter(\.report.logHangs) }
 
     /// Hanging disks of masters are critical once the other voters have no majority.
     func severity(of finding: HealthFinding) -> HealthFinding.Severity {
@@ -20,12 +19,11 @@ extension CellOverview {
     func hostFaults(_ code: HealthFinding.Code) -> [HealthFault] {
         switch code {
         case .releaseRefused:
-            releases.filter(\.isRefused).map { release in
-                let feature = storage.isEnabled ? Feature.coding : .volumes
-                return HealthFault(
-                    subjects: [name(of: release)],
-                    text: "\(name(of: release)) has protocol \(release.version), but a cell with "
-                        + "\(feature.subject) needs \(feature.version) or later")
+            hosts.releases.filter(\.isRefused).map {
+                HealthFault(
+                    subjects: [name(of: $0)],
+                    text: "\(name(of: $0)) runs release \(Release.previousName) in an upgraded cell"
+                )
             }
         case .diskUnused:
             faultsByProcess.flatMap { host in
@@ -34,14 +32,14 @@ extension CellOverview {
                 }
             }
         case .noInodes:
-            (hosts?.faults ?? []).filter(\.report.lacksInodes).map {
+            hosts.faults.filter(\.report.lacksInodes).map {
                 fault(of: $0, "cannot create files, because its file system has no free inode")
             }
         case .masterDiskHangs:
             hangingMasters.map { fault(of: $0, "cannot write its log, because its disk hangs") }
         case .clockSkew: clockFaults
         case .leaderBusy: loadFaults
-        case .mastersRolledBack where hosts?.hasLostEntries == true:
+        case .mastersRolledBack where hosts.hasLostEntries:
             [
                 HealthFault(
                     subjects: [],
@@ -49,13 +47,13 @@ extension CellOverview {
                         + "them may run on an old image")
             ]
         case .diskOutdated:
-            (hosts?.outdatedDisks ?? []).map {
+            hosts.outdatedDisks.map {
                 HealthFault(
                     subjects: [name(of: $0)],
                     text: "\(name(of: $0)) lacks synced writes, and may be an old image")
             }
         case .clientBlocksOthers:
-            (hosts?.blockingClients ?? []).map {
+            hosts.blockingClients.map {
                 HealthFault(
                     subjects: ["client \($0)"],
                     text: "client \($0) cannot store its writes, and other clients wait for them")
@@ -65,7 +63,8 @@ extension CellOverview {
     }
 
     private var loadFaults: [HealthFault] {
-        guard let percent = hosts?.busyPercent, percent > 70,
+        let percent = hosts.busyPercent
+        guard percent > 70,
             let leader = status.masters.first(where: \.isLeader)
         else { return [] }
         return [
@@ -78,7 +77,7 @@ extension CellOverview {
 
     private var faultsByProcess: [HostFault] {
         var seen: Set<UInt64> = []
-        return (hosts?.faults ?? []).filter {
+        return hosts.faults.filter {
             $0.role == .master || seen.insert(ServerID(rawValue: $0.node).unit).inserted
         }
     }
@@ -118,20 +117,32 @@ extension CellOverview {
 
     /// Whether all servers of a finding are down because the cell refuses their release.
     func areRefused(_ finding: HealthFinding) -> Bool {
-        let refused = releases.filter { $0.isRefused && $0.role == .chunkServer }
+        let refused = hosts.releases.filter { $0.isRefused && $0.role == .chunkServer }
         return Set(refused.map { ServerID(rawValue: $0.node).unit })
             .isSuperset(of: finding.servers.map(\.unit))
     }
 
     /// An unfinished upgrade is no finding, because each of its steps waits for a healthy cell.
     var upgradeNote: String? {
-        let older =
-            hosts == nil ? [leaderText] : releases.filter { !$0.isRefused }.map { name(of: $0) }
-        return older.isEmpty ? nil : "older release " + abridged(older, to: 16, separator: "; ")
+        let older = hosts.releases.filter { !$0.isRefused }
+        return older.isEmpty ? nil : "older release " + names(of: older)
+    }
+
+    /// The answer to a command that needs a feature of the current release.
+    var upgradeRemedy: String {
+        let servers = hosts.releases.filter { $0.role != .client && !$0.isRefused }
+        return "this needs the upgrade of all servers from release \(Release.previousName)"
+            + (servers.isEmpty
+                ? ", which is ending: repeat the command"
+                : "; upgrade and start " + names(of: servers))
+    }
+
+    private func names(of releases: [OlderRelease]) -> String {
+        abridged(releases.map { name(of: $0) }, to: 16, separator: "; ")
     }
 
     var olderReleases: [JSON] {
-        releases.map { release in
+        hosts.releases.map { release in
             JSON([
                 "name": name(of: release), "protocol": release.version,
                 "refused": release.isRefused,
@@ -140,10 +151,11 @@ extension CellOverview {
     }
 
     private func name(of release: OlderRelease) -> String {
-        guard release.role == .client else { return name(of: release.role, release.node) }
-        return release.isRefused
-            ? "a client on \(release.origin)"
-            : "client \(release.node) (\(printable(release.origin)))"
+        let name =
+            release.role == .client
+            ? "client \(release.node)" : name(of: release.role, release.node)
+        return release.origin.isEmpty || release.isRefused
+            ? name : "\(name) (\(printable(release.origin)))"
     }
 
     private func name(of role: PeerRole, _ node: UInt64) -> String {

@@ -98,8 +98,7 @@ package struct LossPlan {
         (self.primary, isTotal) = (primary, best == nil)
         former = isFormer ? best?.epoch : nil
         needsAudit =
-            (isFormer || overview.hosts?.outdatedDisks.contains(primary) == true)
-            && overview.facts.format >= Feature.lostSets.format
+            isFormer || overview.hosts.outdatedDisks.contains(primary)
         absent = configuration.members.filter { member in
             isFormer || !there.contains { $0.disk == member }
         }

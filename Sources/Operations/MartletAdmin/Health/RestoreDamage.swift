@@ -44,12 +44,11 @@ package struct RestoreDamage {
     private static func page(after cursor: UInt64, _ admin: Admin) throws(MartletError)
         -> RestoreLosses
     {
-        switch try admin.reply(to: .restoreLosses(after: cursor), "restore audit") {
-        case .restoreLosses(let page)?: return page
-        // Leaders of older releases do not audit.
-        case nil: return RestoreLosses()
-        default: throw MartletError(file: .io, "restore audit")
+        let reply = try admin.reply(to: .restoreLosses(after: cursor), "restore audit")
+        guard case .restoreLosses(let page) = reply else {
+            throw MartletError(file: .io, "restore audit")
         }
+        return page
     }
 
     /// A mirror that has lost data still receives snapshots, because those bring only changes.

@@ -29,13 +29,7 @@ package struct Rebalancing {
         let first = Rebalance(id: id, bytesPerSecond: bytesPerSecond, moves: moves)
         let threshold = UInt32(PlanFile.usualThreshold * 10_000)
         let continuing = Operation.startBalancing(first, threshold: threshold)
-        let isSupported = overview.facts.format >= continuing.format
-        try admin.perform(continues && isSupported ? continuing : .startRebalance(first), name)
-        if plan.leavesImbalance, !isSupported {
-            Warnings.report(
-                "a master runs an older release, so only the first \(moves.count) moves are made: "
-                    + "run martlet rebalance apply again afterwards")
-        }
+        try admin.perform(continues ? continuing : .startRebalance(first), name)
     }
 
     package mutating func progress() throws(MartletError) -> TaskProgress {

@@ -60,7 +60,7 @@ package struct SettingsReport: PlainReport {
         self.name = name
     }
 
-    /// Nil if the leader runs an older release, which does not report its policy.
+    /// Nil until the first leader of a cell has logged its policy.
     private var policy: CellPolicy? {
         overview.diagnostics.policy.isSeeded ? overview.diagnostics.policy : nil
     }

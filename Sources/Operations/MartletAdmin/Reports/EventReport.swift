@@ -91,7 +91,7 @@ extension CellEvent {
         case .setting where name == "repair-delay": "repair-delay was set to \(duration)"
         case .setting: "\(name) was set to \(subject)"
         case .trashEmptied: "the deletion of stray replicas was requested"
-        case .format: "all masters support log format \(subject)"
+        case .format: "all servers support log format \(subject)"
         case .adoption: "martlet meta adopt was run to bring the restored sets online"
         case .keyMade: "key \(name) was created"
         case .keyRenewed:

@@ -7,7 +7,7 @@ import Wire
 package struct SessionReport: Report {
     private struct Row {
         var client: ClientView
-        /// Nil if the leader runs an older release.
+        /// Nil if the session has ended since it was listed.
         var detail: ClientDetail?
         var unreachable: [String]
 

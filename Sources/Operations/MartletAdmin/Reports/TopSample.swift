@@ -14,7 +14,7 @@ struct LoadReading {
     let status: CellStatus
     let operations: CellOperations
     let clients: [ClientView]
-    /// Nil if tenants are not sampled, or if the leader runs an older release.
+    /// Nil if tenants are not sampled.
     let keys: [KeyUse]?
     let includesDisks: Bool
     /// The metrics of each master, then of each chunk server; nil if it does not answer.

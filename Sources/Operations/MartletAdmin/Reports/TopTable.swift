@@ -63,7 +63,6 @@ package enum TopTable {
         func bytes(_ value: Double) -> String { Amounts.human(UInt64(max(0, value))) }
         let (status, operations) = (sample.reading.status, sample.reading.operations)
         let all = sample.servers.reduce(into: Distribution()) { $0.add($1.times) }
-        // A leader of an older release reports no busy time.
         let busy = sample.leader?.busyPercent ?? 0
         var lines = [
             "\(status.masters.count(where: \.isUp)) of \(status.masters.count) masters, "

@@ -16,10 +16,9 @@ package enum Maintenance {
                 wanted.contains($0) || overview.maintenanceLeft(of: $0) != nil
             }
         }
-        var targets = try MaintenanceTargets(names, in: stop.overview)
+        let targets = try MaintenanceTargets(names, in: stop.overview)
         let problem = stop.problem ?? targets.quorumProblem(in: stop.overview)
         if let problem, !isForced { throw MartletError(.refusedAsUnsafe, problem) }
-        targets.restrict(toFormat: stop.overview.facts.format)
         try admin.perform(targets.operation(seconds: seconds), targets.names)
         return (targets.names, problem == nil)
     }
@@ -27,11 +26,10 @@ package enum Maintenance {
     /// Ends the maintenance of the named servers, or of all. Returns their names, or nil for none.
     package static func end(_ names: [String], _ admin: Admin) throws(MartletError) -> String? {
         let overview = try admin.overview(with: [])
-        var targets =
+        let targets =
             names.isEmpty
             ? MaintenanceTargets(current: overview) : try MaintenanceTargets(names, in: overview)
         guard !targets.isEmpty else { return nil }
-        targets.restrict(toFormat: overview.facts.format)
         try admin.perform(targets.operation(seconds: 0), targets.names)
         return targets.names
     }

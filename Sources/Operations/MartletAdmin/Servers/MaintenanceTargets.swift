@@ -40,13 +40,6 @@ struct MaintenanceTargets {
     var isEmpty: Bool { servers.isEmpty && masters.isEmpty }
     var names: String { (servers.map(\.name) + masters.map(\.name)).joined(separator: ", ") }
 
-    /// During a rolling upgrade, the log can record the maintenance of a host's chunk servers only.
-    mutating func restrict(toFormat format: UInt16) {
-        guard format < Feature.policy.format, !servers.isEmpty, !masters.isEmpty else { return }
-        Warnings.report("maintenance covers masters only after all masters are upgraded")
-        masters = []
-    }
-
     /// Starts the maintenance of all targets atomically; 0 seconds ends it.
     func operation(seconds: UInt32) -> Operation {
         .together(

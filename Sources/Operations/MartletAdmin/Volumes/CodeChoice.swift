@@ -8,7 +8,7 @@ package struct CodeChoice {
     private let code: ErasureCode
     private let hostCount: Int
     /// The cell has had no code yet.
-    package let isFirst: Bool
+    private let isFirst: Bool
     private let noun: String
     /// The most shards on one host.
     private let most: Int

@@ -51,8 +51,7 @@ struct GoalFindings {
                 cursor = next
             }
         } catch {
-            // A leader of an older release cannot check goals.
-            guard error == .notSupported else { throw MartletError(file: error, "fsck") }
+            throw MartletError(file: error, "fsck")
         }
     }
 

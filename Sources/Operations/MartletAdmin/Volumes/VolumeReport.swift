@@ -17,7 +17,7 @@ package struct VolumeReport: Report {
     package init(_ service: VolumeService, _ volumes: [VolumeStatus]? = nil) throws(MartletError) {
         let volumes = if let volumes { volumes } else { try service.list().volumes }
         self.init(
-            volumes, storage: try service.storage(of: volumes.map(\.volume.id))?.volumes ?? [])
+            volumes, storage: try service.storage(of: volumes.map(\.volume.id)).volumes)
     }
 
     package func text(_ show: NameStyle) -> String {

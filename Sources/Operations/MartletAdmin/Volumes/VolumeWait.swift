@@ -32,11 +32,11 @@ package struct VolumeWait {
         total = max(total, status.movingBytes ?? 0)
         var blocker: String?
         if status.movingBytes == 0 {
-            blocker = report.flatMap { advance($0.deletions) }
+            blocker = advance(report.deletions)
         } else {
             phase = .moving
             blocker =
-                report?.volumes.first?.obstacle.map { "disks: " + $0.text }
+                report.volumes.first?.obstacle.map { "disks: " + $0.text }
                 ?? (status.movingBytes == nil ? "the leader's count" : "the chunk servers")
         }
         // The last unit is the deletion of the old copies.

@@ -64,7 +64,7 @@ package struct DeletedFiles: Sendable {
                 progress.add(objects: page.count)
                 cursor = next
             } catch {
-                throw error == .notSupported ? .olderMasters : MartletError(file: error, text)
+                throw MartletError(file: error, text)
             }
         }
         return all

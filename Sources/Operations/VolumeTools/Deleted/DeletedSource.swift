@@ -17,8 +17,6 @@ package protocol DeletedSource: Sendable {
     func restore(_ undeletion: Undeletion) throws(FileError) -> Attributes
 }
 
-// Until all masters have log format 4, the requests of format 3 stand in. They cannot check
-// a user's permissions, so only root may use them.
 extension VolumeService: DeletedSource {
     package var prefix: [[UInt8]] { [] }
 
@@ -36,52 +34,13 @@ extension VolumeService: DeletedSource {
     }
 
     package func ask(_ query: DeletedQuery) throws(FileError) -> VolumeReply {
-        do throws(FileError) {
-            return try fileSystem.ask(query, in: scope)
-        } catch {
-            guard error == .notSupported, caller.credentials.isPrivileged else { throw error }
-        }
-        switch query {
-        case .entries(let path, let first, _):
-            guard
-                case .deleted(let files, let next) = try fileSystem.ask(
-                    .deleted(path: path, from: first))
-            else { throw .io }
-            return .deletedEntries(files.map { DeletedEntry($0, parent: .root) }, next: next)
-        case .probe(let directory, let names):
-            let children = try names.map { (name) throws(FileError) in
-                try fileSystem.find(name, in: directory)
-            }
-            var probe = DirectoryProbe(
-                volume: try fileSystem.attributes(directory).volume, children: children)
-            probe.rooms = [
-                DirectoryProbe.Room(probe.volume, free: try fileSystem.space(at: directory).free)
-            ]
-            return .probe(probe)
-        case .delegations: throw .notSupported
-        }
+        try fileSystem.ask(query, in: scope)
     }
 
     package func restore(_ undeletion: Undeletion) throws(FileError) -> Attributes {
         var undeletion = undeletion
         undeletion.scope = scope
-        do throws(FileError) {
-            return try fileSystem.restore(undeletion)
-        } catch {
-            guard error == .notSupported, caller.credentials.isPrivileged else { throw error }
-        }
-        let place = undeletion.place
-        switch undeletion.source {
-        case .deleted(let key):
-            let change = VolumeChange.undelete(key, parent: place.parent, name: place.name)
-            guard case .entry(let object) = try fileSystem.submit(change) else { throw .io }
-            return object
-        case .directory(let inode):
-            let model = try fileSystem.attributes(inode)
-            return try fileSystem.makeNode(
-                place.parent, place.name, kind: .directory, mode: model.mode, user: model.user,
-                group: model.group, device: 0)
-        }
+        return try fileSystem.restore(undeletion)
     }
 }
 

@@ -58,7 +58,7 @@ package struct RemovalHistory: Sendable {
         return ranked.sorted { $0.rank < $1.rank }.map(\.entry)
     }
 
-    /// Clients of older releases name no remover. Their removals end with a pause, or with a file
+    /// Rows of log format 3 name no remover. Their removals end with a pause, or with a file
     /// that was created after the previous one was removed.
     private mutating func numberRemovals() {
         struct Identity: Hashable {

@@ -70,12 +70,11 @@ package struct SourceSettings: Hashable, Listed {
 }
 
 extension VolumeService {
-    /// Nil if the masters run an older release.
-    package func sourceSettings(of mirror: VolumeStatus) throws(MartletError) -> [SourceSettings]? {
+    package func sourceSettings(of mirror: VolumeStatus) throws(MartletError) -> [SourceSettings] {
         let what = "the settings of the source of \(mirror.path.name)"
-        guard try format(what) >= Feature.volumeNotes.format,
+        guard
             case .sourceSettings(let bytes) = try ask(.sourceSettings(mirror.volume.id), what)
-        else { return nil }
+        else { throw MartletError(file: .io, what) }
         var reader = ByteReader(bytes)
         return try describing(what) { try bytes.isEmpty ? [] : [SourceSettings](from: &reader) }
     }
@@ -83,13 +82,10 @@ extension VolumeService {
     package func keep(_ settings: [SourceSettings], for mirror: VolumeStatus) throws(MartletError) {
         var (writer, what) = (ByteWriter(), "the source's settings are not stored")
         if !settings.isEmpty { writer.put(settings) }
-        guard let old = try sourceSettings(of: mirror) else {
-            return Warnings.report("\(what): upgrade the masters of the mirror's cell")
-        }
         guard writer.count <= VolumeChange.settingsBytes else {
             return Warnings.report("\(what): it has too many nested volumes")
         }
-        if old != settings {
+        if try sourceSettings(of: mirror) != settings {
             try perform(.keepSourceSettings(mirror.volume.id, writer.bytes), what)
         }
     }

@@ -197,20 +197,14 @@ struct DifferenceReader: Sendable {
         }
     }
 
-    /// Passes all names that the files have in the newer snapshot, and none if the leader runs
-    /// release 0.3.0. It lists each directory with such a name once.
+    /// Passes all names that the files have in the newer snapshot. It lists each directory with
+    /// such a name once.
     func scanNames(of files: SpillTable<Bool>, _ body: (InodeID, NamePlace) throws -> Void) throws {
         let directories = SpillTable<Bool>(service.spill)
-        do {
-            try files.scanBatches { rows in
-                for batch in rows.map(\.id).batches(of: VolumeQuery.page) {
-                    for directory in try parents(of: batch) {
-                        try directories.insert(directory, true)
-                    }
-                }
+        try files.scanBatches { rows in
+            for batch in rows.map(\.id).batches(of: VolumeQuery.page) {
+                for directory in try parents(of: batch) { try directories.insert(directory, true) }
             }
-        } catch FileError.notSupported {
-            return
         }
         try directories.scanBatches { rows in
             try list(rows.map(\.id), in: pair.new) { inode, place in

@@ -85,11 +85,12 @@ private final class PathResolver {
             if name.old != nil { try inOld.insert(name.place.parent, true) }
             if name.new != nil { try inNew.insert(name.place.parent, true) }
         }
+        let listsAllNames = try reader.service.isUpgraded()
         try difference.entries.scan { row in
             guard row.value.isModified else { return }
             try modified.append(row.id)
             try inNew.insert(row.id, true)
-            if row.value.hasHardLinks { try linked.insert(row.id, true) }
+            if row.value.hasHardLinks, listsAllNames { try linked.insert(row.id, true) }
         }
         let links = SpillList<InodeValue<NamePlace>>(space)
         try reader.scanNames(of: linked) { id, place in

@@ -12,6 +12,7 @@ import Wire
 extension VolumeService {
     /// The indexes of the chunks with hidden data, for those files of snapshots that have any.
     func hiddenChunks(of files: [InodeID]) throws -> [InodeID: [UInt32]] {
+        guard try isUpgraded() else { return [:] }
         let batches = Set(files).sorted().batches(of: Limits.clonedItems)
         var indexes: [InodeID: [UInt32]] = [:]
         for chunk in try concurrently(batches, threads: 4, { try pages(of: $0) }).joined() {
@@ -23,13 +24,7 @@ extension VolumeService {
     private func pages(of files: [InodeID]) throws -> [ChunkID] {
         var (found, rest, first) = ([ChunkID](), files, 0 as UInt32)
         while true {
-            let reply: VolumeReply
-            do {
-                reply = try fileSystem.ask(.hiddenChunks(rest, from: first))
-            } catch FileError.notSupported {
-                // Masters of an older release can only share whole files.
-                return []
-            }
+            let reply = try fileSystem.ask(.hiddenChunks(rest, from: first))
             guard case .hiddenChunks(let page) = reply else { throw FileError.io }
             found += page
             guard page.count == VolumeQuery.page, let last = page.last else { return found }

@@ -43,7 +43,7 @@ struct SetAcceptLoss: ParsableCommand {
         defer { admin.close() }
         var overview = try admin.overview(
             with: set.map { .named([SetID(rawValue: $0)]) } ?? [.irregular])
-        overview.hosts = try admin.hosts()
+        overview.hosts = try admin.hosts(of: overview)
         let plans = try set.map { [try LossPlan(set: $0, overview)] } ?? LossPlan.all(in: overview)
         let refusals = abridged(LossPlan.refusals(in: overview).map(\.message), separator: "\n")
         guard !plans.isEmpty else {

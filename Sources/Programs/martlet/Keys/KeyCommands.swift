@@ -39,7 +39,7 @@ private func keyLifetime(_ time: String) throws(MartletError) -> UInt32 {
 }
 
 extension Admin {
-    /// Client keys that `key renew --for` can revive, by name. Older masters keep none.
+    /// Client keys that `key renew --for` can revive, by name.
     fileprivate func expiredKeys() throws(MartletError) -> [ClientKey] {
         let keys = try request("keys") { () throws(FileError) in try fileSystem.admin.expiredKeys()
         }

@@ -52,7 +52,6 @@ struct LocalGateway {
             try CellOptions.connect(to: target, ClientOptions(label: "martlet up")), of: target)
         let cell = Cell(admin.fileSystem, as: .administrator)
         defer { cell.disconnect() }
-        guard try admin.facts().format >= Feature.keyOwners.format else { throw .olderMasters }
         try cell.makeDirectory(Self.root, withParents: true)
         let root = try attempt(Self.root) { () throws(FileError) in
             try admin.fileSystem.resolve(Self.root, followLast: true)

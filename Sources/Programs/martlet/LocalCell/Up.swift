@@ -54,7 +54,7 @@ struct Up: ParsableCommand {
     @Option(help: ArgumentHelp("Passed on to `master serve`.", visibility: .hidden))
     var trashHours: Int?
     @Option(help: ArgumentHelp("Passed on to `master serve`.", visibility: .hidden))
-    var snapshotEntries: UInt64?
+    var checkpointEntries: UInt64?
     @Option(help: ArgumentHelp("Passed on to `master serve`.", visibility: .hidden))
     var setSize: String?
     @Flag(help: ArgumentHelp("Passed on to `master serve`.", visibility: .hidden))
@@ -137,7 +137,7 @@ struct Up: ParsableCommand {
         var options: [String] = []
         if let repairDelay { options += ["--repair-delay", "\(repairDelay)"] }
         if let trashHours { options += ["--trash-hours", "\(trashHours)"] }
-        if let snapshotEntries { options += ["--snapshot-entries", "\(snapshotEntries)"] }
+        if let checkpointEntries { options += ["--checkpoint-entries", "\(checkpointEntries)"] }
         if let setSize { options += ["--set-size", setSize] }
         if wallError { options.append("--wall-error") }
         return options

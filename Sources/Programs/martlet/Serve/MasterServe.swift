@@ -40,7 +40,7 @@ struct MasterServe: ParsableCommand {
         help: ArgumentHelp("Seconds before a lost replica is replaced.", visibility: .hidden))
     var repairDelay: Int64?
     @Option(help: ArgumentHelp("Fewest log entries between checkpoints.", visibility: .hidden))
-    var snapshotEntries = Limits.checkpointEntries
+    var checkpointEntries = Limits.checkpointEntries
     @Option(help: ArgumentHelp("Stored bytes at which a replica set closes.", visibility: .hidden))
     var setSize: String?
     @Flag(
@@ -59,7 +59,9 @@ struct MasterServe: ParsableCommand {
         if let repairDelay, !(0...86_400).contains(repairDelay) {
             throw ValidationError("--repair-delay must be from 0 to 86400 seconds")
         }
-        if snapshotEntries == 0 { throw ValidationError("--snapshot-entries must be at least 1") }
+        if checkpointEntries == 0 {
+            throw ValidationError("--checkpoint-entries must be at least 1")
+        }
     }
 
     mutating func run() throws {
@@ -96,7 +98,7 @@ struct MasterServe: ParsableCommand {
             segmentSize: server.segmentBytes, rootUser: user, rootGroup: group,
             repairDelay: repairDelay.map(Interval.seconds) ?? Limits.repairDelay,
             trashTime: trashHours.map { .seconds(Int64($0) * 3_600) } ?? Limits.trashTime,
-            checkpointEntries: snapshotEntries)
+            checkpointEntries: checkpointEntries)
         if let setSize { master.setSize = UInt64(setSize) }
         if goal != nil { master.explicitOptions.append(.goal) }
         if trashHours != nil { master.explicitOptions.append(.trashHours) }

@@ -61,7 +61,7 @@ struct VolumePromote: ParsableCommand {
             let path = try argument.resolve(service, .destroying)
             var mirror = try Mirror(at: path, service, progress)
             // Stored settings on a writable volume remain from an interrupted promotion.
-            let settings = try service.sourceSettings(of: mirror.volume) ?? []
+            let settings = try service.sourceSettings(of: mirror.volume)
             let isResumed = mirror.volume.volume.mirror == nil && !settings.isEmpty
             let base = try isResumed ? nil : mirror.promote()
             if !withoutSettings { try apply(settings, below: path, service) }

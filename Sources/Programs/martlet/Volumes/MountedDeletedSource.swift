@@ -23,15 +23,6 @@ final class MountedDeletedSource: DeletedSource {
         let top = RemotePath(names: prefix)
         file = top.bytes.withPath { open($0, O_RDONLY | O_DIRECTORY | O_CLOEXEC) }
         guard file >= 0 else { throw MartletError(errno: errno, top.text) }
-        do throws(FileError) {
-            _ = try ask(.probe(directory(at: []), names: []))
-        } catch {
-            guard error == .notSupported else { throw MartletError(file: error, top.text) }
-            throw MartletError(
-                .failed,
-                "\(top.text): the mount or a master runs an older release, which restores deleted "
-                    + "files only with a key; upgrade them, or use --cell and --key")
-        }
     }
     deinit { close(file) }
 
@@ -81,7 +72,6 @@ final class MountedDeletedSource: DeletedSource {
 
     private static var lastError: FileError {
         switch errno {
-        case ENOTTY, ENOSYS: .notSupported
         case EBUSY: .inUse
         case let code: FileError.allCases.first { $0.errno == code } ?? .io
         }

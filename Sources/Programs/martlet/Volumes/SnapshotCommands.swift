@@ -205,11 +205,8 @@ struct SnapshotSchedule: ParsableCommand {
                 throw MartletError(
                     .usage, "a schedule can keep at most \(Limits.snapshots - 1) snapshots in all")
             }
-            if volume.supplement != status.volume.supplement {
+            if volume != status.volume {
                 try service.perform(.schedule(volume.id, volume.schedule), status.path.name)
-            } else if volume.settings != status.volume.settings {
-                // Masters of older releases know this change too.
-                try service.perform(.configure(volume.id, volume.settings), status.path.name)
             }
             let changed = try service.status(of: volume.id) ?? status
             try announceExpiry(in: changed, service)

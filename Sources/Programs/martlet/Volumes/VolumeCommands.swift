@@ -38,14 +38,13 @@ struct VolumeCreate: ParsableCommand {
         commandName: "create", abstract: "Make a new or an existing directory a volume.",
         discussion: """
             The files of an existing directory stay available. None of them may have a hard link \
-            outside it. After its first volume, a cell refuses servers and clients of older \
-            releases for good, so the first volume needs --yes.
+            outside it.
             """)
 
     @Argument(help: "The directory in the cell. It is created if it does not exist.")
     var path: String
     @OptionGroup var options: VolumeOptions
-    @Flag(help: "Confirm the first volume of the cell, or a code.")
+    @Flag(help: "Confirm a code that survives less than the goal.")
     var yes = false
     @Flag(help: "Print JSON.")
     var json = false
@@ -62,10 +61,6 @@ struct VolumeCreate: ParsableCommand {
             let path = try path.resolve(service, .creating)
             guard !path.names.isEmpty || service.fileSystem.ownKey == nil else {
                 throw MartletError(.denied, "a client key manages only volumes below its directory")
-            }
-            if !yes, try !service.list(at: .root).isEnabled {
-                try confirm(
-                    "after its first volume, the cell refuses older releases of Martlet for good")
             }
             try options.review(service)
             try options.reviewStorage(of: nil, at: path, service, isConfirmed: yes)
@@ -113,7 +108,7 @@ struct VolumeSet: ParsableCommand {
     @Argument(help: "The volume.")
     var path: String
     @OptionGroup var options: VolumeOptions
-    @Flag(help: "Confirm a lower goal, the cell's first code, or a code weaker than the goal.")
+    @Flag(help: "Confirm a lower goal, or a code weaker than the goal.")
     var yes = false
     @Flag(help: "Print JSON.")
     var json = false

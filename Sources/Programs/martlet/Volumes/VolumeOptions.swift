@@ -78,14 +78,9 @@ struct VolumeOptions: ParsableArguments {
     func reviewStorage(
         of volume: VolumeStatus?, at path: RemotePath, _ service: VolumeService, isConfirmed: Bool
     ) throws(MartletError) {
-        let isGiven = code ?? coldAfter ?? media ?? coldMedia != nil
-        guard isGiven || goal != nil else { return }
+        guard code ?? coldAfter ?? media ?? coldMedia ?? goal != nil else { return }
         let outer = try service.enclosingVolume(of: path)
-        guard let cell = try service.storage(of: [volume, outer].compactMap { $0?.volume.id })
-        else {
-            if isGiven { throw .olderMasters }
-            return
-        }
+        let cell = try service.storage(of: [volume, outer].compactMap { $0?.volume.id })
         let old = volume.flatMap { cell[$0.volume.id] }?.options ?? StorageOptions()
         let own = goal == nil ? volume?.goal : goal.flatMap { UInt8($0) }
         let members = own ?? outer?.goal ?? cell.cellGoal
@@ -101,11 +96,7 @@ struct VolumeOptions: ParsableArguments {
         guard let choice else { return }
         try choice.check(key: service.fileSystem.ownKey)
         let weakness = choice.warning(against: replicas)
-        let upgrade = "after its first code, the cell refuses older releases of Martlet for good"
-        guard isConfirmed || weakness == nil && !choice.isFirst else {
-            return try confirm(
-                (weakness ?? choice.survival) + (choice.isFirst ? "; " + upgrade : ""))
-        }
+        if let weakness, !isConfirmed { return try confirm(weakness) }
         Warnings.report(weakness ?? choice.survival)
     }
 

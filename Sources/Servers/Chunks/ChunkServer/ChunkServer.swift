@@ -94,12 +94,9 @@ package final class ChunkServer: Sendable {
                         witness = core.witness
                         shared.witness.withLock { [witness] in $0 = witness }
                     }
-                    return turn
-                }, validKeys: { core.clients.permits.validKeys },
-                requiredFeature: {
                     if core.hasVolumes, !exchange(&hasVolumes, with: true) { volumesEnabled() }
-                    return core.hasVolumes ? .volumes : .basics
-                })
+                    return turn
+                }, validKeys: { core.clients.permits.validKeys })
         }
     }
 

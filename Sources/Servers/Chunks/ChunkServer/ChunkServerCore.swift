@@ -102,7 +102,7 @@ package struct ChunkServerCore: NodeCore {
     var pending = PendingOperations()
     var clients = ClientTable()
     var load = DiskLoad()
-    /// The leader has sent a `VolumeNotice`, which precedes its orders in a cell with volumes.
+    /// The leader has sent a `PermitNotice`, which precedes its orders in a cell with volumes.
     package internal(set) var hasVolumes = false
     /// The last epoch of each set that was on the disk at the start. A set has taken the restarted
     /// disk back when the disk is a member in a later epoch.
@@ -172,8 +172,6 @@ package struct ChunkServerCore: NodeCore {
         case .disk(let operation, let result):
             apply(store.completed(operation, result, now: now))
         case .frame(let peer, let frame): take(frame, from: peer)
-        case .connected(.master(let master), let version):
-            reporter.connect(master, version: version)
         case .connected: break
         case .clientKey(let connection, let key): clients.authenticate(connection, key: key)
         case .stop: store.expediteMark()
@@ -217,8 +215,6 @@ package struct ChunkServerCore: NodeCore {
                 return alarm("invalid log mark from master \(master)")
             }
             witness.note(mark)
-        case (.permits, .master):
-            if let secret = try? PermitSecret(frame) { clients.permits.learn(secret, now: now) }
         case (.keyListUpdate, .master(let master)):
             do throws(DecodeError) {
                 let request = clients.permits.learn(try KeyListUpdate(frame), now: now)
@@ -226,7 +222,7 @@ package struct ChunkServerCore: NodeCore {
             } catch {
                 alarm("invalid key list from master \(master): \(error)")
             }
-        case (.volumeNotice, .master(let master)), (.permitNotice, .master(let master)):
+        case (.permitNotice, .master(let master)):
             takeNotice(frame, from: master)
         default: break
         }

@@ -20,7 +20,7 @@ package final class MasterServer: Sendable {
             var core = MasterCore(master)
             return HostedCore(
                 step: { core.turn($0, $1) }, validKeys: { core.validKeys },
-                requiredFeature: { core.requiredFeature }, logHangs: { core.logHangs },
+                isUpgraded: { core.isUpgraded }, logHangs: { core.logHangs },
                 readiness: { core.readiness })
         }
         return MasterServer(loop)

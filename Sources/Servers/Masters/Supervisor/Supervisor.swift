@@ -296,7 +296,7 @@ package struct Supervisor: Sendable {
             let notice = context.faults.notice(copies: cluster.sets.stalledCopies, now: context.now)
         else { return }
         for master in masters.members.map(\.id)
-        where master != context.id && context.supports(.faultHistory, .master(master)) {
+        where master != context.id && context.isConnected(.master(master)) {
             context.send(.master(master), notice.frame())
         }
     }

@@ -20,10 +20,8 @@ struct HostWatch {
     var refused: [OlderRelease] { refusals.map(\.release) }
 
     mutating func noteRefusal(of caller: ProvenPeer, now: Instant) {
-        let role = caller.identity.role
-        // A client draws a new number for each attempt.
         let release = OlderRelease(
-            role: role, node: role == .client ? 0 : caller.identity.node, version: caller.version,
+            role: caller.identity.role, node: caller.identity.node, version: caller.version,
             origin: caller.host, isRefused: true)
         if let index = refusals.firstIndex(where: { $0.release == release }) {
             refusals[index].at = now

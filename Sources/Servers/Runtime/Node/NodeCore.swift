@@ -16,7 +16,7 @@ package enum NodeEvent: Hashable, Sendable {
     indirect case start(DiskInventory)
     case disk(DiskOperation, DiskResult)
     case frame(from: Peer, Frame)
-    /// A server, or a client of an older release, has connected with this protocol version.
+    /// A server, or a client of the previous release, has connected with this protocol version.
     case connected(Peer, version: UInt16)
     /// The client uses the client key with this number. The event precedes the client's frames.
     case clientKey(ConnectionID, key: UInt64)
@@ -77,21 +77,21 @@ package typealias CoreStep = ([NodeEvent], NodeTime) -> (effects: [NodeEffect], 
 package struct HostedCore {
     let step: CoreStep
     let validKeys: () -> ValidKeys
-    let requiredFeature: () -> Feature
+    let isUpgraded: () -> Bool
     let logHangs: () -> Bool
     let readiness: (() -> Readiness)?
 
-    /// All closures refer to the same core. The loop refuses the releases that lack the
-    /// `requiredFeature`. Without `readiness`, the pages answer /ready.
+    /// All closures refer to the same core. Once it `isUpgraded`, the loop refuses servers of the
+    /// previous release. Without `readiness`, the pages answer /ready.
     package init(
         step: @escaping CoreStep, validKeys: @escaping () -> ValidKeys,
-        requiredFeature: @escaping () -> Feature = { .basics },
+        isUpgraded: @escaping () -> Bool = { false },
         logHangs: @escaping () -> Bool = { false },
         readiness: (() -> Readiness)? = nil
     ) {
         self.step = step
         self.validKeys = validKeys
-        self.requiredFeature = requiredFeature
+        self.isUpgraded = isUpgraded
         self.logHangs = logHangs
         self.readiness = readiness
     }

@@ -8,8 +8,7 @@
 //  2. The core is stepped at its wake time at the latest, and never after it has halted.
 //  3. No two live processes with the same identity are connected to this server (S8).
 //  4. Connections with a retired cell key or an invalid client key end within about a second.
-//  5. In a cell with volumes, no connection has a version without `Feature.volumes`. An older
-//     client would read the gaps of a layer as zeros.
+//  5. An upgraded master has no connection with a server of the previous release.
 //  6. The loop polls its sockets between turns, however busy the core is (`PollGate`).
 
 package import Base
@@ -111,7 +110,7 @@ package final class NodeLoop: LinkOwner, @unchecked Sendable {
     private var admission: Admission
     private var gate = KeyGate()
     private var hosts = HostWatch()
-    private var requiredFeature = Feature.basics
+    private var isUpgraded = false
     /// After a change, the core receives this at the start of the next turn.
     private var surroundings = NodeSurroundings(space: DiskSpace(), connections: ConnectionCounts())
     private var hasNewSurroundings = true
@@ -281,7 +280,10 @@ extension NodeLoop {
         inbox.removeAll(keepingCapacity: true)
         arrival = nil
         self.wakeTime = wakeTime
-        require(core.requiredFeature())
+        if !isUpgraded, core.isUpgraded() {
+            isUpgraded = true
+            for link in links where link.isOpen { closeIfOutdated(link) }
+        }
         for effect in effects where !isStopped { carryOut(effect, time.now) }
         reader?.submit()
         for link in unflushed { link.flush() }
@@ -387,9 +389,7 @@ extension NodeLoop {
     }
 
     private func reportKeys(on link: Link) {
-        guard let peer = link.peer, peer.identity.role == .master,
-            peer.version >= Feature.diagnostics.version
-        else { return }
+        guard link.peer?.identity.role == .master else { return }
         link.send(KeyReport(fingerprints: dialer.credentials.keys.fingerprints).frame())
         link.flush()
     }
@@ -426,10 +426,7 @@ extension NodeLoop {
         hosts.receive(report, from: identity, wall: wall)
         let links =
             link.map { [$0] } ?? routes.values.compactMap { $0.links.first(where: \.isOpen) }
-        for link in links {
-            guard let peer = link.peer, peer.identity.role == .master,
-                peer.version >= Feature.hostFacts.version
-            else { continue }
+        for link in links where link.peer?.identity.role == .master {
             PeerRoute.give(report.frame(), to: link)?.flush()
         }
     }
@@ -449,25 +446,17 @@ extension NodeLoop {
 
 // The minimum protocol version.
 extension NodeLoop {
-    private func refusal(ofVersion version: UInt16) -> Refused? {
-        guard version < requiredFeature.version else { return nil }
+    private func refusal(ofRelease peer: ProvenPeer) -> Refused? {
+        guard isUpgraded, peer.version < Release.current.version, peer.identity.role != .client
+        else { return nil }
         return Refused(
             reason: .version,
-            text: "this cell has had \(requiredFeature.subject), so it needs protocol version "
-                + "\(requiredFeature.version) or later: upgrade martlet on this host")
+            text: "all other servers of the cell are upgraded: upgrade martlet on this host")
     }
 
-    private func require(_ feature: Feature) {
-        guard feature.version > requiredFeature.version else { return }
-        requiredFeature = feature
-        for link in links where link.isOpen { closeIfOlder(link) }
-    }
-
-    private func closeIfOlder(_ link: Link) {
-        guard let refusal = link.peer.flatMap({ refusal(ofVersion: $0.version) }) else { return }
-        logger.info(
-            "closing the connection with \(link.name): its release lacks \(requiredFeature.subject)"
-        )
+    private func closeIfOutdated(_ link: Link) {
+        guard let refusal = link.peer.flatMap(refusal(ofRelease:)) else { return }
+        logger.info("closing the connection with \(link.name), which is not upgraded")
         link.refuse(refusal)
     }
 }
@@ -608,10 +597,10 @@ extension NodeLoop {
     /// same identity. Its host may have lost power.
     private static var silence: TimeAmount { .seconds(3) }
 
-    /// Refuses older releases, invalid client keys, duplicate identities, and connections from this
+    /// Refuses outdated servers, invalid client keys, duplicate identities, and connections from this
     /// process itself.
     package func admit(_ caller: ProvenPeer) -> Refused? {
-        if let refusal = refusal(ofVersion: caller.version) {
+        if let refusal = refusal(ofRelease: caller) {
             hosts.noteRefusal(of: caller, now: BootClock.now())
             return refusal
         }
@@ -666,7 +655,7 @@ extension NodeLoop {
             }
         }
         reportKeys(on: link)
-        closeIfOlder(link)
+        closeIfOutdated(link)
     }
 
     /// Queues a frame for the next turn.

@@ -191,18 +191,17 @@ package struct CellEvent: Hashable, Listed {
         case clientLostWrites = 57
 
         /// The log format that introduced this kind.
-        package var format: UInt16 {
+        package var rule: Rule {
             switch rawValue {
-            case ..<Self.keyMade.rawValue: Feature.events.format
-            case ..<Self.masterDown.rawValue: Feature.clientKeys.format
-            case ..<Self.clientRestarted.rawValue: Feature.diagnostics.format
-            case ..<Self.dateCorrected.rawValue: Feature.successions.format
-            case ..<Self.clientLostWrites.rawValue: Feature.correctedDates.format
-            default: Feature.safeDefaults.format
+            case ..<Self.keyMade.rawValue: .events
+            case ..<Self.masterDown.rawValue: .clientKeys
+            case ..<Self.clientRestarted.rawValue: .diagnostics
+            case ..<Self.dateCorrected.rawValue: .successions
+            case ..<Self.clientLostWrites.rawValue: .correctedDates
+            default: .safeDefaults
             }
         }
     }
-    package var format: UInt16 { kind.format }
     /// Ascending without gaps.
     package var number: UInt64
     package var time: Timestamp

@@ -8,7 +8,7 @@ package struct ClientKey: Hashable, Listed {
     package struct Owner: Hashable, Sendable {
         package var user: UInt32
         package var group: UInt32
-        /// Nil unless the key was created with one, which requires `Feature.keyUmasks`.
+        /// Nil unless the key was created with one.
         private var chosenUmask: UInt16?
 
         /// The umask of a key that has none. It leaves new files to their owner.
@@ -44,7 +44,7 @@ package struct ClientKey: Hashable, Listed {
     package var sealed: [UInt8]
     /// The only session that a token opens, once it did.
     package var user: SessionID
-    /// Only a key with an owner is an S3 access key. Requires `Feature.keyOwners`.
+    /// Only a key with an owner is an S3 access key.
     package var owner: Owner?
 
     /// All fields at once; a client's key unless something is sealed.
@@ -79,7 +79,7 @@ package struct ClientKey: Hashable, Listed {
     package static let limit = 16_384
     /// The most client keys and join tokens together. The excess over `limit` is for tokens only.
     package static let limitWithTokens = limit + 1_024
-    /// The most keys in one reply. Before `Feature.keyLists`, it is also the limit of a cell.
+    /// The most keys in one reply. Before log format 4, it is also the limit of a cell.
     package static let bound = 1_024
     /// The most bytes of a name, a path and a sealed cell key.
     package static let (nameLength, pathLength, sealedLength) = (64, 512, 256)
@@ -91,7 +91,6 @@ package struct ClientKey: Hashable, Listed {
     private struct Access {
         enum Root: UInt8 {
             case root, nobody
-            /// Requires `Feature.volumeKeys`.
             case volumes
         }
         let root: Root

@@ -149,30 +149,6 @@ package enum Operation: Hashable, Coded {
     }
 }
 
-extension Operation {
-    /// The format of the log that it came with.
-    package var format: UInt16 {
-        switch self {
-        case .configure, .rest, .mute: Feature.settings.format
-        // Earlier formats store this umask as the absence of one.
-        case .allow(let key) where key.owner?.umask == 0o022: Feature.safeDefaults.format
-        case .allow(let key) where key.owner?.hasUmask == true: Feature.keyUmasks.format
-        case .allow(let key) where key.owner != nil: Feature.keyOwners.format
-        case .allow(let key) where key.managesVolumes: Feature.volumeKeys.format
-        case .allow, .revoke: Feature.clientKeys.format
-        case .abandonSet, .auditSet: Feature.lostSets.format
-        case .setMedium: Feature.media.format
-        case .discard(let leftovers) where !leftovers.chunks.allSatisfy(\.chunk.isArchive):
-            Feature.orphanedChunks.format
-        case .discard: Feature.archive.format
-        case .setGoal, .setTrashHours, .maintainMaster, .startBalancing: Feature.policy.format
-        case .renewKey: Feature.keyRenewal.format
-        case .together(let operations, _): operations.map(\.format).max() ?? Feature.basics.format
-        default: Feature.basics.format
-        }
-    }
-}
-
 /// What becomes of a plan of moves.
 package enum RebalanceState: UInt8, CaseIterable, Coded {
     case running = 1
@@ -284,8 +260,6 @@ package struct Refusal: Error, Hashable, Listed, CustomStringConvertible {
         /// The subject is a set that lacks copies, and the server may have one.
         case mayBeNeeded = 21
         case unknownClient = 22
-        /// The subject is a master that does not understand it, as far as is known.
-        case olderMaster = 23
         case badSetting = 24
         case usedName = 25
         case unknownKey = 26
@@ -307,12 +281,9 @@ package struct Refusal: Error, Hashable, Listed, CustomStringConvertible {
         case tooManyHolds = 41
         /// The subject of these three is a session.
         case leaseHeld = 42
-        case olderClient = 43
         case claimed = 44
         /// The subject is a set.
         case truncationPending = 45
-        /// The subject is a chunk server.
-        case olderServer = 46
         case layersTooDeep = 47
         case changedChain = 48
         /// Only scheduled snapshots get this cause. Clients get EDQUOT, which all releases know.
@@ -359,9 +330,6 @@ package struct Refusal: Error, Hashable, Listed, CustomStringConvertible {
                 + "wait until martlet health reports no such sets, or add --force if the disk is "
                 + "permanently lost"
         case .unknownClient: "there is no client \(subject) (martlet client list)"
-        case .olderMaster:
-            "master \(subject) runs an older release, or has not reported since its "
-                + "upgrade: upgrade and start all masters first"
         case .badSetting: "the value is not valid for this setting"
         case .usedName: "a key with this name already exists (martlet key list)"
         case .tooManyKeys:
@@ -396,14 +364,11 @@ package struct Refusal: Error, Hashable, Listed, CustomStringConvertible {
         case .leaseHeld:
             "client \(subject) did not finish its writes in time: check it with martlet client "
                 + "list, and the replica sets with martlet health"
-        case .olderClient:
-            "client \(subject) runs an older release: upgrade or unmount it (martlet client list)"
         case .claimed:
             "client \(subject) is receiving into this volume, restoring it or cloning into it: "
                 + "wait for it. The session of a killed command ends after 30 s"
         case .truncationPending:
             "set \(subject) has not confirmed a truncation: check it with martlet health"
-        case .olderServer: "chunk server \(subject) runs an older release: upgrade it first"
         case .layersTooDeep:
             "the chunk servers have not merged the layers of earlier snapshots: check their logs "
                 + "and their free space"

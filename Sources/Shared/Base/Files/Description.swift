@@ -4,7 +4,7 @@ package struct Description: Hashable, Coded {
     package var attributes: Attributes
     /// Nil if the inode lacks the extended attribute, or if the client's key may not read it.
     package var value: [UInt8]?
-    /// With the size, it identifies the content of a file. Requires `Feature.contentVersions`.
+    /// With the size, it identifies the content of a file.
     package var contentVersion: UInt32
 
     package init(attributes: Attributes, value: [UInt8]?, contentVersion: UInt32 = 0) {

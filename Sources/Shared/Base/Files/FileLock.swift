@@ -94,8 +94,7 @@ package struct FileLock: Hashable, Coded {
         get { flavour == .posix && process & Self.flag != 0 }
         set { if flavour == .posix { process = process & ~Self.flag | (newValue ? Self.flag : 0) } }
     }
-    /// Whether a master applies the lock correctly only from log format 6 on.
-    package var needsSafeDefaults: Bool { flavour.isAnnouncement || process & Self.flag != 0 }
+    var needsUpgrade: Bool { flavour.isAnnouncement || process & Self.flag != 0 }
     package var isFileDelegation: Bool { flavour == .end && owner == 1 }
     package var isWhole: Bool { first == 0 && last == Self.end }
     /// Whether both are of one file and see each other, and have a byte in common.

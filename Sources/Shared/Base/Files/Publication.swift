@@ -120,7 +120,7 @@ package struct Publishing: Hashable, Coded {
     }
 
     /// Whether the change only sets the attribute of the existing directory `publication.name`.
-    /// Requires `Feature.directoryConditions`.
+    ///
     package var marksDirectory: Bool { file == nil && publication.directories.isEmpty }
 
     package func encode(into writer: inout ByteWriter) {

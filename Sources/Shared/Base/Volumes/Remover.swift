@@ -78,11 +78,6 @@ package enum TemporaryKind: Hashable, Sendable {
 }
 
 extension Change {
-    /// Whether the change or an entry of its journal has a remover.
-    package var namesRemover: Bool {
-        guard case .journal(let entries) = self else { return remover != nil }
-        return entries.contains { $0.change.remover != nil }
-    }
 
     package var remover: Remover? {
         switch self {

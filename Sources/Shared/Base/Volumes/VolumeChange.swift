@@ -75,25 +75,25 @@ package enum VolumeChange: Hashable, Coded {
     /// The most bytes of `keepSourceSettings`.
     package static let settingsBytes = 512 << 10
 
-    /// The log format that introduced the change.
-    package var format: UInt16 {
+    /// The rule that introduced the change.
+    package var rule: Rule {
         switch self {
         case .clone(let items) where items.contains(where: { $0.action == .shareWithoutHidden }):
-            Feature.safeDefaults.format
-        case .claim: Feature.mirrorClaims.format
+            .safeDefaults
+        case .claim: .mirrorClaims
         case .keepSnapshot, .schedule, .snapshot(_, _, .weekly, _), .snapshot(_, _, .monthly, _):
-            Feature.retention.format
-        case .restoreDeleted: Feature.deletedOrigins.format
-        case .cloneContent: Feature.publications.format
-        case .overlay: Feature.overlays.format
-        case .keepSourceSettings: Feature.volumeNotes.format
-        case .limitMetadata: Feature.metadataLimits.format
-        case .reapplyGoal: Feature.goalChecks.format
+            .retention
+        case .restoreDeleted: .deletedOrigins
+        case .cloneContent: .publications
+        case .overlay: .overlays
+        case .keepSourceSettings: .volumeNotes
+        case .limitMetadata: .metadataLimits
+        case .reapplyGoal: .goalChecks
         case .setStorage, .freezeCold, .beginEncoding, .finishEncoding, .cancelEncoding,
             .moveStripe:
-            Feature.coding.format
-        case .bypass(let bypass) where bypass.stripe != .none: Feature.coding.format
-        default: Feature.volumes.format
+            .coding
+        case .bypass(let bypass) where bypass.stripe != .none: .coding
+        default: .volumes
         }
     }
 

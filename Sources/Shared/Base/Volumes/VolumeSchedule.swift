@@ -117,12 +117,12 @@ extension Volume: Supplemented {
     }
 
     /// The scheduled snapshot that has been due the longest at `time`, if any is.
-    package func dueSnapshot(at time: Timestamp, format: UInt16 = Feature.newestFormat)
+    package func dueSnapshot(at time: Timestamp)
         -> (kind: VolumeSnapshot.Kind, since: Timestamp)?
     {
         // A mirror's own snapshots would take the names of those that it receives.
         guard state == .active,
-            mirror == nil || format < Feature.retention.format && mirror?.incoming == 0
+            mirror == nil
         else { return nil }
         let (kept, due) = (schedule.kept, dueTimes)
         return VolumeSnapshot.Kind.scheduled.filter { kept[$0] > 0 && due[$0] <= time }

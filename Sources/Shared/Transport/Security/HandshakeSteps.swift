@@ -205,7 +205,8 @@ struct ListenerHandshake {
             // A refused caller offers ever lower versions, so its last one says nothing about it.
             let text =
                 version < versions.lowerBound
-                ? "this release is too old for the cell: upgrade martlet on the host that connects"
+                ? "only release \(Release.previousName) can share a cell with this one: upgrade all hosts "
+                    + "to \(Release.previousName) first, or stop the cell and upgrade all hosts at once"
                 : "protocol version \(version) is not supported: upgrade martlet on the server"
             return .refuse(Refused(reason: .version, text: text))
         }
@@ -219,8 +220,7 @@ struct ListenerHandshake {
         }
         guard isPrivate || !pass.key.isSecure else {
             let text =
-                "this cell accepts only TLS from other hosts: use a release that supports "
-                + "TLS and a current copy of the key file"
+                "this cell accepts only TLS from other hosts: use a current copy of the key file"
             return .refuse(Refused(reason: .wrongKey, text: text))
         }
         guard hello.keyID == 0 || hello.identity.role == .client else {

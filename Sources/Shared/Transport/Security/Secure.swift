@@ -160,7 +160,7 @@ extension NIOSSLError {
             return .closed("the peer closed the connection during the TLS handshake")
         }
         return text.contains("WRONG_VERSION_NUMBER")
-            ? .closed("the peer does not use TLS; it may run an older release")
+            ? .closed("the peer does not use TLS")
             : .closed("TLS: \(text)")
     }
 }

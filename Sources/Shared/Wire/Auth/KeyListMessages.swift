@@ -1,5 +1,4 @@
 // The messages that keep a chunk server's list of valid client keys equal to the leader's (S13).
-// They require `Feature.keyLists`.
 //
 // The version of a list is a hash of its content, so it keeps its meaning under another leader.
 // The empty list has version 0.

@@ -1,4 +1,4 @@
-// The operator's paged queries about client keys. They require `Feature.keyLists`.
+// The operator's paged queries about client keys.
 
 package import Base
 

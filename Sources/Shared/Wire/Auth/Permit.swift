@@ -81,25 +81,25 @@ package struct Permit: Hashable, Sendable {
 }
 
 /// What the leading master tells chunk servers, so that they can check permits.
-package struct PermitSecret: Message, Listed {
-    package static let kind = FrameKind.permits
+package struct PermitSecret: Hashable, Listed {
     /// Of each leadership a higher one.
     package var number: UInt64
     package var bytes: [UInt8]
     /// Of the log, when it was sent: chunk servers have no clock of the cell.
     package var time: Timestamp
-    /// The numbers of all keys that still open something.
-    package var keys: [UInt64]
+    /// Always empty. `KeyListUpdate` has the keys.
+    private var reserved: [UInt64] { [] }
 
-    package init(number: UInt64, bytes: [UInt8], time: Timestamp, keys: [UInt64]) {
+    package init(number: UInt64, bytes: [UInt8], time: Timestamp) {
         self.number = number
         self.bytes = bytes
         self.time = time
-        self.keys = keys
     }
     package static let fields = Fields(
-        "permit secret", Self.init(number:bytes:time:keys:), Field("number", \.number, .integer),
+        "permit secret",
+        { number, bytes, time, _ in Self(number: number, bytes: bytes, time: time) },
+        Field("number", \.number, .integer),
         Field("bytes", \.bytes, .list(.integer, atMost: 32)),
         Field("time of the log", \.time, .other("time")),
-        Field("numbers of keys", \.keys, .list(.integer, atMost: ClientKey.bound)))
+        Field("empty list", \.reserved, .list(.integer, atMost: 0)))
 }

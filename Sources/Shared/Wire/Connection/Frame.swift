@@ -43,10 +43,9 @@ package enum FrameKind: UInt16, Hashable, Sendable, CaseIterable {
     case pathProbe = 72
     case report = 80
     case orders = 81
-    case permits = 82
     case linkProbe = 83
     case keyReport = 84
-    case volumeNotice = 85
+    // 82 and 85 are retired.
     case volumeReceipt = 86
     case hostReport = 87
     case auditRequest = 88

@@ -46,9 +46,7 @@ package struct PeerIdentity: Hashable, Sendable {
 /// The first message of a connection, by who called.
 package struct Hello: Message {
     package static let kind = FrameKind.hello
-    /// The protocol versions that this release speaks. `Feature` lists what each one added.
-    package static let versions =
-        Feature.clientKeys.version...Feature.version(ofFormat: Feature.newestFormat)
+    package static let versions = Release.previous.version...Release.current.version
     /// Keys of one process: the new and the old one, while the cell's key changes.
     package static let mostKeys = 2
     package var version: UInt16
@@ -62,7 +60,6 @@ package struct Hello: Message {
     /// The number of a client's own key (`CellKey.ClientInfo`); 0: it is the cell's.
     package var keyID: UInt64 = 0
 
-    /// All fields at once; in the newest version, unless an older one is asked for.
     package init(
         identity: PeerIdentity, instance: UInt64 = 0, nonce: [UInt8],
         version: UInt16 = Self.versions.upperBound, keys: [CellKey] = []

@@ -1,4 +1,4 @@
-// The messages of the metadata archive (decision 0054). They require `Feature.archive`.
+// The messages of the metadata archive (decision 0054).
 
 package import Base
 
@@ -35,7 +35,7 @@ package enum ArchiveQuery: Message {
     case list
     /// -> blocks
     case read(LayoutChunk, block: UInt16)
-    /// One page of all chunks, from a cursor on. Requires `Feature.orphanedChunks`. -> chunks
+    /// One page of all chunks, from a cursor on. -> chunks
     case chunks(from: UInt32)
 
     package func encode(into writer: inout ByteWriter) {

@@ -17,9 +17,6 @@ package struct MetadataRequest: Message {
     /// The session's oldest change without an answer (M12).
     package var firstIncomplete: RequestNumber
     package var body: Body
-    /// The client accepts annotated replies, and withdraws a change that it abandons. The leader
-    /// parks only such requests. Requires `Feature.parking`.
-    package var isExtended = false
 
     package init(session: SessionID, query: MetadataQuery) {
         self.session = session
@@ -27,17 +24,15 @@ package struct MetadataRequest: Message {
         firstIncomplete = RequestNumber(rawValue: 0)
         body = .query(query)
     }
-    /// The protocol version that the request requires.
-    package var version: UInt16 {
+    /// Whether a master of the previous release would close the connection at this request.
+    package var needsUpgrade: Bool {
         switch body {
-        case .query(let query): query.version
-        case .change(.truncate(_, Change.currentSize)): Feature.sharedWriters.version
-        case .change(.delegate): Feature.fileDelegations.version
-        case .change(.publish), .change(.remove): Feature.publications.version
-        case .change(.succeed): Feature.successions.version
-        case .change(.volume(let change)): Feature.version(ofFormat: change.format)
-        case .change(.operate(let operation)): Feature.version(ofFormat: operation.format)
-        default: Hello.versions.lowerBound
+        case .change(let change): change.needsUpgrade
+        case .query(.session(.report(let report))): report.writesBack != nil
+        case .query(.read(.volume(.permissions))), .query(.read(.volume(.hiddenChunks))),
+            .query(.read(.volume(.parents))):
+            true
+        case .query: false
         }
     }
     package init(
@@ -76,7 +71,6 @@ package enum MetadataReply: Message {
     case directory([DirectoryEntry], atEnd: Bool)
     case sets([SetView])
     case statistics(CellStatistics)
-    indirect case status(CellStatus)
     indirect case map(SetMap)
     indirect case operations(CellOperations)
     case clients([ClientView])
@@ -103,7 +97,6 @@ package enum MetadataReply: Message {
     indirect case delegated(Attributes)
     /// Leases or delegations, and the locations of some of their files' replica sets.
     case granted([DirectoryGrant], sets: [SetView])
-    /// An outcome with notes, for an extended request.
     indirect case annotated(Outcome, ReplyNotes)
     case format(UInt16)
     case checksums(NameChecksums)

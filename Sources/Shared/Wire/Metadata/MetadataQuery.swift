@@ -27,28 +27,6 @@ package indirect enum MetadataQuery: Hashable, Sendable {
         }
     }
 
-    /// The protocol version that introduced the query.
-    var version: UInt16 {
-        switch self {
-        case .admin(.cell(.archive)): Feature.archive.version
-        case .admin(.cell(.grayFaults)): Feature.faultHistory.version
-        case .admin(.cell(.space)): Feature.spaceReserve.version
-        case .admin(.cell(.keys)), .admin(.cell(.keyUse)): Feature.keyLists.version
-        case .admin(.cell(.hosts)), .admin(.cell(.master)): Feature.hostFacts.version
-        case .admin(.cell(.orphans)): Feature.orphanedChunks.version
-        case .admin(.cell(.storage)), .admin(.cell(.groups)): Feature.coding.version
-        case .admin(.cell), .session(.report): Feature.diagnostics.version
-        case .session(.abandoned): Feature.keptPages.version
-        case .session(.describe): Feature.publications.version
-        case .session(.openForWriting), .session(.writing), .session(.flushed):
-            Feature.sharedWriters.version
-        case .session(.lease), .session(.downgrade), .session(.withdraw), .read(.format),
-            .read(.checksums), .read(.entries):
-            Feature.fileDelegations.version
-        case .read(.volume(let query)): query.version
-        default: Hello.versions.lowerBound
-        }
-    }
 }
 
 /// A query about the file system that any client may send, also without a session.
@@ -123,8 +101,6 @@ package enum SessionCall: Hashable, Sendable {
     /// Waits until it is the owner's turn to request the lock, for at most `Limits.lockPark`.
     case awaitLock(FileLock, atMost: Interval)
     case lease(LeaseRequest)
-    /// The lease request of releases before `Feature.fileDelegations`.
-    case share(InodeID, number: UInt64, leader: UInt64)
     /// Returns at most `Limits.copies` leases that were requested up to this number; all of them if
     /// the list is empty.
     case unshare([InodeID], through: UInt64)
@@ -140,7 +116,7 @@ package enum SessionCall: Hashable, Sendable {
 
     fileprivate var subjects: [InodeID] {
         switch self {
-        case .open(let inode), .openForWriting(let inode), .share(let inode, _, _): [inode]
+        case .open(let inode), .openForWriting(let inode): [inode]
         case .lease(let request): [request.directory]
         case .describe(let request): [request.directory]
         case .awaitLock(let lock, _): [lock.inode]
@@ -152,8 +128,6 @@ package enum SessionCall: Hashable, Sendable {
 
 /// An operator's query about the cell. It requires the cell key.
 package enum AdminQuery: Hashable, Sendable {
-    /// The status in one piece, for releases without `CellQuery.status`.
-    case status
     /// One page of the replica sets, with the work that is planned for them.
     case map(after: SetID)
     case operations

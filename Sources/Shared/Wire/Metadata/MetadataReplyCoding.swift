@@ -28,7 +28,6 @@ extension MetadataReply {
         case .sets(let sets): writer.put(tag: 15, sets)
         case .statistics(let statistics):
             writer.put(tag: 16, statistics.capacity, statistics.free, statistics.files)
-        case .status(let status): writer.put(tag: 19, status)
         case .map(let map): writer.put(tag: 20, map)
         case .operations(let operations): writer.put(tag: 21, operations)
         case .masters(let view): writer.put(tag: 23, view)
@@ -118,7 +117,6 @@ extension MetadataReply {
         case 16:
             self = try .statistics(
                 CellStatistics(capacity: reader.get(), free: reader.get(), files: reader.get()))
-        case 19: self = try .status(reader.get())
         case 20: self = try .map(reader.get())
         case 21: self = try .operations(reader.get())
         case 23: self = try .masters(reader.get())

@@ -8,14 +8,15 @@ extension MetadataRequest {
     static let changeTag: UInt8 = 64
     /// Where the tag is: behind session and numbers.
     static let tagOffset = 24
-    /// A byte of this value precedes the tag of an extended request.
-    static let extendedTag: UInt8 = 65
+    /// This byte precedes the tag. Without it, a leader of protocol 8 does not park the request,
+    /// and a client of that protocol omits it from a few queries.
+    static let marker: UInt8 = 65
 
     package func encode(into writer: inout ByteWriter) {
         writer.write(session)
         writer.write(number)
         writer.write(firstIncomplete)
-        if isExtended { writer.write(Self.extendedTag) }
+        writer.write(Self.marker)
         switch body {
         case .query(let query):
             query.encode(into: &writer)
@@ -29,8 +30,7 @@ extension MetadataRequest {
         number = try reader.read()
         firstIncomplete = try reader.read()
         var tag = try reader.read(UInt8.self)
-        isExtended = tag == Self.extendedTag
-        if isExtended { tag = try reader.read() }
+        if tag == Self.marker { tag = try reader.read() }
         body =
             if tag == Self.changeTag {
                 .change(try Change(from: &reader))
@@ -60,7 +60,7 @@ extension MetadataQuery {
         }
     }
 
-    /// The three kinds of queries share one range of tags.
+    /// The three kinds of queries share one range of tags. 12, 26 and 45 are retired.
     fileprivate init(tag: UInt8, from reader: inout ByteReader) throws(DecodeError) {
         if let read = try Read(tag: tag, from: &reader) {
             self = .read(read)
@@ -68,26 +68,11 @@ extension MetadataQuery {
             self = .session(call)
         } else if let query = try AdminQuery(tag: tag, from: &reader) {
             self = .admin(query)
-        } else if tag == 45 {
-            try self.init(resolving: &reader)
         } else {
             throw .invalid(field: "metadata query", value: UInt64(tag))
         }
     }
 
-    /// Decodes the query `resolve` of protocol 7 as a lookup. The sender also requests an open and
-    /// leases of single names, but accepts a reply without them.
-    private init(resolving reader: inout ByteReader) throws(DecodeError) {
-        let lease = try LeaseRequest(from: &reader)
-        let wantsLease = try reader.readBool()
-        let access = Rights(rawValue: try reader.read())
-        _ = try reader.readList(bound: 32) { (reader) throws(DecodeError) in try reader.readName() }
-        _ = try reader.read(UInt64.self)
-        // A writer would soon recall its own lease of the directory.
-        self =
-            wantsLease && !access.contains(.write)
-            ? .session(.lease(lease)) : .read(.lookup(parent: lease.directory, name: lease.name))
-    }
 }
 
 extension Read {
@@ -180,7 +165,6 @@ extension SessionCall {
         case .awaitLock(let lock, let interval): writer.put(tag: 20, lock, interval)
         case .wanted(let backlog, let leader): writer.put(tag: 21, backlog, leader)
         case .opened(let inodes, let isAll): writer.put(tag: 25, inodes, isAll)
-        case .share(let inode, let number, let leader): writer.put(tag: 26, inode, number, leader)
         case .unshare(let inodes, let number): writer.put(tag: 27, inodes, number)
         case .permits(let chunks): writer.put(tag: 31, chunks)
         case .report(let report) where report.writesBack == nil: writer.put(tag: 33, report)
@@ -209,7 +193,6 @@ extension SessionCall {
         case 20: self = try .awaitLock(reader.get(), atMost: reader.get())
         case 21: self = try .wanted(reader.get(), leader: reader.get())
         case 25: self = try .opened(reader.get(atMost: Limits.openFiles), isAll: reader.get())
-        case 26: self = try .share(reader.get(), number: reader.get(), leader: reader.get())
         case 27: self = try .unshare(reader.get(atMost: Limits.copies), through: reader.get())
         case 31: self = try .permits(reader.get(atMost: Permit.most))
         case 33: self = try .report(reader.get())
@@ -230,7 +213,6 @@ extension SessionCall {
 extension AdminQuery {
     fileprivate func encode(into writer: inout ByteWriter) {
         switch self {
-        case .status: writer.write(12 as UInt8)
         case .map(let after): writer.put(tag: 13, after)
         case .operations: writer.write(14 as UInt8)
         case .order(let order): writer.put(tag: 16, order)
@@ -245,7 +227,6 @@ extension AdminQuery {
 
     fileprivate init?(tag: UInt8, from reader: inout ByteReader) throws(DecodeError) {
         switch tag {
-        case 12: self = .status
         case 13: self = try .map(after: reader.get())
         case 14: self = .operations
         case 16: self = try .order(reader.get())

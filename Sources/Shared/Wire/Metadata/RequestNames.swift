@@ -37,7 +37,7 @@ package enum RequestNames {
         case .copyRequest: return 3
         case .metadataRequest, .relayRequest:
             var tags = frame.head.dropFirst(MetadataRequest.tagOffset)
-            if tags.first == MetadataRequest.extendedTag { tags.removeFirst() }
+            if tags.first == MetadataRequest.marker { tags.removeFirst() }
             guard let tag = tags.popFirst() else { return 0 }
             guard tag == MetadataRequest.changeTag, var found = tags.first else {
                 return tag < queries.count ? 4 + Int(tag) : 0

@@ -9,8 +9,6 @@ package enum CellQuery: Hashable, Coded {
     case grayFaults
     /// One page of clients; an empty page is the last.
     case clients(after: SessionID)
-    /// The last `ClientKey.bound` client keys that have expired and can be renewed.
-    case expiredKeys
     /// The status with one page of chunk servers, for cells whose status exceeds a frame.
     case status(after: ServerID?)
     /// One page of the files that lack data after a metadata restore.
@@ -20,23 +18,18 @@ package enum CellQuery: Hashable, Coded {
     case sets(SetSelection, after: SetID)
     /// One page of the sets that have a fault, in ascending order.
     case faults(after: SetID)
-    /// Requires `Feature.archive`.
     case archive
-    /// Requires `Feature.spaceReserve`.
     case space
-    /// Requires `Feature.keyLists`.
     case keys(KeySelection)
-    /// One page in the order of key numbers. Requires `Feature.keyLists`.
+    /// One page in the order of key numbers.
     case keyUse(after: UInt64?)
-    /// Requires `Feature.hostFacts`.
     case hosts
-    /// Every master answers this query, for any key. Requires `Feature.hostFacts`.
+    /// Every master answers this query, for any key.
     case master
-    /// Selects the chunks that a restore has orphaned. Requires `Feature.orphanedChunks`.
+    /// Selects the chunks that a restore has orphaned.
     case orphans([LayoutChunk])
     /// The live key with this number, as `CellReply.keys`. Needs protocol version 8.
     case key(UInt64)
-    /// These two require `Feature.coding`.
     case storage
     /// The groups with these identifiers or columns.
     case groups([SetID])
@@ -49,7 +42,6 @@ package enum CellQuery: Hashable, Coded {
         case .diagnostics: writer.write(1 as UInt8)
         case .grayFaults: writer.write(20 as UInt8)
         case .clients(let last): writer.put(tag: 2, last)
-        case .expiredKeys: writer.write(3 as UInt8)
         case .status(let last): writer.put(tag: 4, last)
         case .restoreLosses(let cursor): writer.put(tag: 5, cursor)
         case .summary: writer.write(6 as UInt8)
@@ -70,7 +62,6 @@ package enum CellQuery: Hashable, Coded {
         case 1: self = .diagnostics
         case 20: self = .grayFaults
         case 2: self = try .clients(after: reader.get())
-        case 3: self = .expiredKeys
         case 4: self = try .status(after: reader.get())
         case 5: self = try .restoreLosses(after: reader.get())
         case 6: self = .summary
@@ -96,7 +87,6 @@ package enum CellReply: Hashable, Coded {
     indirect case diagnostics(CellDiagnostics)
     case grayFaults(GrayFaults)
     case clients([ClientDetail])
-    case expiredKeys([ClientKey])
     indirect case status(CellStatus, isLast: Bool)
     case restoreLosses(RestoreLosses)
     indirect case summary(SetSummary)
@@ -129,7 +119,6 @@ package enum CellReply: Hashable, Coded {
         case .diagnostics(let diagnostics): writer.put(tag: 1, diagnostics)
         case .grayFaults(let faults): writer.put(tag: 20, faults)
         case .clients(let clients): writer.put(tag: 2, clients)
-        case .expiredKeys(let keys): writer.put(tag: 3, keys)
         case .status(let status, let isLast): writer.put(tag: 4, status, isLast)
         case .restoreLosses(let losses): writer.put(tag: 5, losses)
         case .summary(let summary): writer.put(tag: 6, summary)
@@ -152,7 +141,6 @@ package enum CellReply: Hashable, Coded {
         case 1: self = try .diagnostics(reader.get())
         case 20: self = try .grayFaults(reader.get())
         case 2: self = try .clients(reader.get(atMost: Limits.clientPage))
-        case 3: self = try .expiredKeys(reader.get(atMost: ClientKey.bound))
         case 4: self = try .status(reader.get(), isLast: reader.get())
         case 5: self = try .restoreLosses(reader.get())
         case 6: self = try .summary(reader.get())

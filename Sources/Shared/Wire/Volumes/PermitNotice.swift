@@ -2,7 +2,7 @@
 
 package import Base
 
-/// Replaces `VolumeNotice` from protocol 7 on. It voids the write permits of single sessions (V24).
+/// Tells a chunk server that the cell has volumes, and voids the write permits of sessions (V24).
 package struct PermitNotice: Message, Listed {
     package static let kind = FrameKind.permitNotice
     package static let listLength = 4_096

@@ -1,4 +1,4 @@
-// The leader's reports on erasure coding and media. They require `Feature.coding`.
+// The leader's reports on erasure coding and media.
 
 package import Base
 
@@ -55,7 +55,7 @@ package struct DeletionProgress: Hashable, Listed {
 
 /// The reply to `VolumeQuery.storage`.
 package struct StorageReport: Hashable, Listed {
-    /// The cell has had a code, and refuses older releases.
+    /// The cell has had a code.
     package var isEnabled: Bool
     /// For each host, the media of the disks that new data could use.
     package var hosts: [[Medium]]

@@ -13,8 +13,6 @@ package enum VolumeQuery: Hashable, Coded {
     case chain(InodeID, index: UInt32)
     /// Confirms a `flush` recall. -> done
     case flushed(VolumeID)
-    /// One page of the removed names at or below a path. -> deleted
-    case deleted(path: [UInt8], from: DeletedKey)
     case deletedFiles(DeletedQuery, UserScope)
     /// How long a write that found a disk full should wait for a purge. -> spaceWait
     case spaceWait
@@ -32,10 +30,6 @@ package enum VolumeQuery: Hashable, Coded {
     // The remaining queries require the cell key. A key that manages volumes may list volumes and
     // snapshots.
 
-    /// -> volumes
-    case volumes(after: VolumeID)
-    /// -> snapshots
-    case snapshots(VolumeID)
     /// Inodes that may differ, with duplicates. New inodes are found through their names. -> inodes
     case changedInodes(SnapshotPair, from: HistoryCursor?)
     /// -> names
@@ -69,28 +63,12 @@ package enum VolumeQuery: Hashable, Coded {
     /// One page of the files whose stripes cannot be decoded now, from an inode slot on. -> paths
     case undecodable(from: UInt64)
 
-    /// The protocol version that introduced the query.
-    package var version: UInt16 {
-        switch self {
-        case .volumeDetails, .snapshotDetails, .staleMirrors: Feature.retention.version
-        case .deletedFiles: Feature.deletedOrigins.version
-        case .volumeAt: Feature.concurrentConversions.version
-        case .sourceSettings: Feature.volumeNotes.version
-        case .stripe, .storage, .undecodable: Feature.coding.version
-        case .permissions, .hiddenChunks, .parents: Feature.safeDefaults.version
-        case .spaceWait: Feature.spaceReserve.version
-        case .listings: Feature.snapshotListings.version
-        case .shortfalls: Feature.goalChecks.version
-        default: Feature.volumes.version
-        }
-    }
-
     /// The most inodes in a query, and the most items in a page of a reply.
     package static let page = 1_024
 
     package var needsCellKey: Bool {
         switch self {
-        case .snapshotDirectory, .space, .chain, .flushed, .deleted, .deletedFiles, .spaceWait,
+        case .snapshotDirectory, .space, .chain, .flushed, .deletedFiles, .spaceWait,
             .listings, .stripe, .permissions, .hiddenChunks:
             false
         default: true
@@ -103,9 +81,6 @@ package enum VolumeQuery: Hashable, Coded {
         case .space(let inode): writer.put(tag: 2, inode)
         case .chain(let inode, let index): writer.put(tag: 3, inode, index)
         case .flushed(let volume): writer.put(tag: 4, volume)
-        case .deleted(let path, let first): writer.put(tag: 5, path, first)
-        case .volumes(let last): writer.put(tag: 6, last)
-        case .snapshots(let volume): writer.put(tag: 7, volume)
         case .changedInodes(let pair, let cursor): writer.put(tag: 8, pair, cursor)
         case .changedNames(let pair, let inode, let cookie): writer.put(tag: 9, pair, inode, cookie)
         case .changedChunks(let pair, let inode, let first): writer.put(tag: 10, pair, inode, first)
@@ -138,9 +113,6 @@ package enum VolumeQuery: Hashable, Coded {
         case 2: self = try .space(reader.get())
         case 3: self = try .chain(reader.get(), index: reader.get())
         case 4: self = try .flushed(reader.get())
-        case 5: self = try .deleted(path: reader.get(), from: reader.get())
-        case 6: self = try .volumes(after: reader.get())
-        case 7: self = try .snapshots(reader.get())
         case 8: self = try .changedInodes(reader.get(), from: reader.get())
         case 9: self = try .changedNames(reader.get(), reader.get(), after: reader.get())
         case 10: self = try .changedChunks(reader.get(), reader.get(), from: reader.get())
@@ -163,6 +135,7 @@ package enum VolumeQuery: Hashable, Coded {
         case 41: self = try .hiddenChunks(reader.get(atMost: Self.page), from: reader.get())
         case 42:
             self = try .parents(reader.get(), reader.get(atMost: Self.page), after: reader.get())
+        // Tags 5 to 7 are retired.
         case let tag: throw .invalid(field: "volume query", value: UInt64(tag))
         }
     }
@@ -173,11 +146,6 @@ package enum VolumeReply: Hashable, Coded {
     case chain(ChunkChain)
     /// Answers `VolumeChange.overlay`: its outcome, and the present chain.
     case overlay(Attributes, Layout, ChunkChain)
-    case deleted([DeletedFile], next: DeletedKey?)
-    /// `isEnabled`: the cell has had a volume, and refuses older releases. `conflict` is the path
-    /// of the hard link that cancelled the last conversion, if one did.
-    case volumes([VolumeStatus], next: VolumeID?, isEnabled: Bool, conflict: [UInt8]?)
-    case snapshots([VolumeSnapshot])
     case inodes([InodeID], next: HistoryCursor?)
     case names([NameChange], next: UInt64?)
     case chunks([UInt32], next: UInt32?)
@@ -194,7 +162,8 @@ package enum VolumeReply: Hashable, Coded {
     case spaceWait(seconds: UInt32)
     case shortfalls([GoalShortfall], next: UInt64?)
     case listings([SnapshotListing], sets: [SetView])
-    /// These two equal `volumes` and `snapshots`, but their encoding includes the supplements.
+    /// `isEnabled`: the cell has had a volume. `conflict` is the path of the hard link that
+    /// cancelled the last conversion, if one did.
     case volumeDetails([VolumeStatus], next: VolumeID?, isEnabled: Bool, conflict: [UInt8]?)
     case snapshotDetails([VolumeSnapshot])
     case isInUse(Bool)
@@ -214,10 +183,6 @@ package enum VolumeReply: Hashable, Coded {
         case .permissions(let permissions): writer.put(tag: 40, permissions)
         case .hiddenChunks(let chunks): writer.put(tag: 41, chunks)
         case .chain(let chain): writer.put(tag: 1, chain)
-        case .deleted(let files, let next): writer.put(tag: 2, files, next)
-        case .volumes(let volumes, let next, let isEnabled, let conflict):
-            writer.put(tag: 3, volumes, next, isEnabled, conflict)
-        case .snapshots(let snapshots): writer.put(tag: 4, snapshots)
         case .inodes(let inodes, let next): writer.put(tag: 5, inodes, next)
         case .names(let names, let next): writer.put(tag: 6, names, next)
         case .chunks(let chunks, let next): writer.put(tag: 7, chunks, next)
@@ -242,11 +207,6 @@ package enum VolumeReply: Hashable, Coded {
     package init(from reader: inout ByteReader) throws(DecodeError) {
         switch try reader.read(UInt8.self) {
         case 1: self = try .chain(reader.get())
-        case 2: self = try .deleted(reader.get(), next: reader.get())
-        case 3:
-            self = try .volumes(
-                reader.get(), next: reader.get(), isEnabled: reader.get(), conflict: reader.get())
-        case 4: self = try .snapshots(reader.get())
         case 5: self = try .inodes(reader.get(), next: reader.get())
         case 6: self = try .names(reader.get(), next: reader.get())
         case 7: self = try .chunks(reader.get(), next: reader.get())
@@ -384,21 +344,6 @@ package struct VolumeRecall: Hashable, Comparable, Listed {
     }
 
     package static let fields = Fields(Self.init, Field(\.kind), Field(\.subject))
-}
-
-/// Tells a chunk server that the cell has volumes, so that it starts its layer worker.
-package struct VolumeNotice: Message, Listed {
-    package static let kind = FrameKind.volumeNotice
-    /// Permits that were issued before this log time no longer allow writes (V10).
-    package var lastBarrier: Timestamp
-    /// The leader's last receipt from this server is outdated.
-    package var wantsReceipt: Bool
-
-    package init(lastBarrier: Timestamp, wantsReceipt: Bool) {
-        (self.lastBarrier, self.wantsReceipt) = (lastBarrier, wantsReceipt)
-    }
-
-    package static let fields = Fields(Self.init, Field(\.lastBarrier), Field(\.wantsReceipt))
 }
 
 /// A chunk server's acknowledgement of the barrier and the fence list that it enforces.

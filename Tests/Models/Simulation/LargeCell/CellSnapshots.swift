@@ -19,8 +19,8 @@ extension ModelCell {
         var taken: [BarrierNumber] = []
         for tenant in tenants {
             try wait("snapshot of volume \(tenant.volume)") { () throws(CellFailure) in
-                let reply = try ask(.read(.volume(.snapshots(tenant.volume))))
-                guard case .volume(.snapshots(let all)) = reply else {
+                let reply = try ask(.read(.volume(.snapshotDetails(tenant.volume))))
+                guard case .volume(.snapshotDetails(let all)) = reply else {
                     throw CellFailure("the list of snapshots is \(reply)")
                 }
                 guard let daily = all.first(where: { $0.kind == .daily }) else { return false }

@@ -45,7 +45,7 @@ struct InitialMetadata {
         session = opened
         try addSets(layout)
         if shape.volumes > 0 || shape.code != nil {
-            try apply(.raise(format: Feature.newestFormat))
+            try apply(.raise(format: Release.current.format))
         }
         if let code = shape.code { try addStripes(shape, code, through: layout[0].set) }
         for index in 0..<shape.volumes { try addTenant(named: "tenant-\(index)") }

@@ -45,7 +45,9 @@ extension TestCell {
         return reply.stored.indices.filter { reply.stored[$0] > 0 }
     }
     mutating func announceVolumes(lastBarrier: Timestamp = .zero) {
-        let notice = VolumeNotice(lastBarrier: lastBarrier, wantsReceipt: true).frame()
+        let notice = PermitNotice(
+            previous: lastBarrier, lastBarrier: lastBarrier, sessions: [], wantsReceipt: true
+        ).frame()
         for index in servers.indices {
             servers[index].inbox.append(.frame(from: .master(Self.leader), notice))
         }

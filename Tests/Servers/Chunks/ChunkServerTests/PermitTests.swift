@@ -10,8 +10,12 @@ private let data = [UInt8](repeating: 7, count: 1_000)
 private let chunk = ChunkID(inode: InodeID(rawValue: 5), index: 0, version: 0)
 private let holder = Permit.Holder(key: 8, session: SessionID(rawValue: 3), set: TestCell.set)
 
-private func secret(_ number: UInt8, keys: [UInt64] = [8, 9]) -> PermitSecret {
-    PermitSecret(number: UInt64(number), bytes: [number], time: .zero, keys: keys)
+private func secret(_ number: UInt8, time: Timestamp = .zero) -> PermitSecret {
+    PermitSecret(number: UInt64(number), bytes: [number], time: time)
+}
+/// A leader's whole list of keys.
+private func keyList(_ secret: PermitSecret, keys: [UInt64] = [8, 9]) -> KeyListUpdate {
+    KeyListUpdate(secret: secret, base: 0, version: keys.reduce(0, +), added: keys)
 }
 private func permit(
     _ rights: Rights = .all, on chunk: ChunkID = chunk, for holder: Permit.Holder = holder,
@@ -29,7 +33,7 @@ extension TestCell {
         for index in cell.servers.indices {
             cell.servers[index].inbox.append(.clientKey(cell.client, key: holder.key))
         }
-        cell.tell(secret(5))
+        cell.tell(keyList(secret(5)))
         return cell
     }
     fileprivate mutating func tell(_ message: some Message) {
@@ -113,11 +117,11 @@ extension TestCell {
     @Test("A disk that missed a change of the key list serves no key until it has caught up")
     func keyChanges() {
         var cell = TestCell.visited()
-        cell.tell(KeyListUpdate(secret: secret(5, keys: []), base: 0, version: 1, added: [9]))
+        cell.tell(KeyListUpdate(secret: secret(5), base: 0, version: 1, added: [9]))
         #expect(cell.use(permit()) == refused)
-        let next = secret(6, keys: [])
+        let next = secret(6)
         cell.tell(KeyListUpdate(secret: next, base: 1, version: 2, added: [8]))
-        cell.tell(KeyListUpdate(secret: secret(5, keys: []), base: 1, version: 1))
+        cell.tell(KeyListUpdate(secret: secret(5), base: 1, version: 1))
         #expect(cell.use(permit()) == done)
         cell.tell(KeyListUpdate(secret: next, base: 3, version: 3))
         #expect(cell.use(permit()) == [.notServing, .notServing])
@@ -129,16 +133,16 @@ extension TestCell {
     @Test("Permits outlive their leader and end with their key; only masters say so")
     func leaders() {
         var cell = TestCell.visited()
-        cell.tell(secret(6))
+        cell.tell(keyList(secret(6)))
         #expect(cell.use(permit()) == done)
-        _ = cell.ask(cell.primary, secret(7))
+        _ = cell.ask(cell.primary, keyList(secret(7)))
         #expect(cell.use(permit(by: secret(7))) == refused)
-        cell.tell(secret(6, keys: [9]))
-        cell.tell(secret(5))
+        cell.tell(keyList(secret(6), keys: [9]))
+        cell.tell(keyList(secret(5)))
         #expect(cell.use(permit()) == refused)
         // Masters that were loaded from a dump.
         cell.run(Limits.serverSilence)
-        cell.tell(secret(1))
+        cell.tell(keyList(secret(1)))
         #expect(cell.use(permit(by: secret(1))) == done)
     }
 
@@ -209,7 +213,7 @@ extension TestCell {
             cell.voidPermits(of: [holder.session], after: 0, through: 60)
             expected[2] = nil
         case .expiry:
-            cell.tell(PermitSecret(number: 5, bytes: [5], time: .zero + .seconds(60), keys: [8]))
+            cell.tell(keyList(secret(5, time: .zero + .seconds(60)), keys: [8]))
         case .fence:
             cell.fences = FenceList(version: 1, sessions: [holder.session])
             cell.tell(

@@ -54,13 +54,13 @@ private struct Visit {
             .read(.layout(file, first: 0, count: 1)), .read(.extendedAttributes(file)),
             .read(.obstacle(to: lock)),
             .session(.awaitLock(lock, atMost: .zero)), .read(.content(.root, after: 0)),
-            .session(.share(.root, number: 1, leader: 0)), .read(.volume(.space(file))),
+            .lease(.root, number: 1, leader: 0), .read(.volume(.space(file))),
         ]
         for query in ofFiles { #expect(visit.ask(query) == .outcome(.failed(.stale)), "\(query)") }
         let mark = FileEnd(inode: file, end: 0, truncation: 0, modified: .zero)
         #expect(visit.ask(.read(.look([mark]))) == .outcome(.extended([.failed(.stale)])))
         let ofCell: [MetadataQuery] = [
-            .admin(.status), .admin(.map(after: .none)), .admin(.operations),
+            .firstStatusPage, .admin(.map(after: .none)), .admin(.operations),
             .admin(.clients(after: .none)), .admin(.facts),
             .admin(.events(after: 0)), .admin(.checkpoint(since: .none)),
         ]
@@ -109,34 +109,6 @@ private struct Visit {
         #expect(entries.items.map { $0?.value?.count } == [nil, nil, value.count])
         #expect(!many.isComplete && (1..<16).contains(many.items.count))
         #expect(permits.map(\.chunk) == [visit.inside.chunk] && opened.items.count == 2)
-    }
-
-    @Test("Publications and owners of keys wait for the upgrade of all masters")
-    func olderMaster() throws {
-        let newest = Hello.versions.upperBound
-        let group = MasterGroup(
-            masters: 3, servers: 3, versions: [newest, newest, Feature.volumes.version])
-        let session = try #require(group.openSession(1))
-        group.run(milliseconds: 2_000)
-        let key = ClientKey(id: 5, name: "app", owner: ClientKey.Owner(user: 1, group: 2))
-        let removal = Change.remove(Removal(NamePlace(parent: .root, name: [1]), if: .any))
-        let query = DescribeRequest(directory: .root, names: [], attribute: [1], scope: .path)
-        #expect(
-            group.change(session, 1, .operate(.allow(key))) == .refused(Refusal(.olderMaster, 3)))
-        #expect(group.change(session, 2, removal) == .failed(.notSupported))
-        #expect(group.query(.session(.describe(query))) == .outcome(.failed(.notSupported)))
-        group.upgrade(2)
-        group.run(milliseconds: 5_000)
-        #expect(group.change(session, 3, .operate(.allow(key))) == .done)
-        #expect(group.change(session, 4, removal) == .failed(.notFound))
-        #expect(group.query(.read(.keys)) == .keys([key]))
-
-        let (leader, older) = (try #require(group.leader), Peer.client(ConnectionID(rawValue: 99)))
-        group.deliver(.connected(older, version: Feature.volumes.version), to: leader)
-        let request = MetadataRequest(session: .none, query: .read(.keys)).frame(request: 9_999)
-        group.deliver(request, from: older, to: leader)
-        group.run(milliseconds: 100)
-        #expect(group.replies[9_999] == .keys([ClientKey(id: 5, name: "app")]))
     }
 
     @Test("Permits are for chunks that files of the key have now", arguments: [false, true])

@@ -83,7 +83,7 @@ extension MasterGroup {
         group.run(milliseconds: 3_000)
         for server in group.servers {
             group.deliver(
-                .connected(.server(server.id), version: Feature.linkProbes.version), to: 0)
+                .connected(.server(server.id), version: Release.current.version), to: 0)
         }
         run(confirming: [(0, 1), (1, 0)])
         group.servers[2].isUp = true

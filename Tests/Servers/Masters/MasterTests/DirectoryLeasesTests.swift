@@ -16,19 +16,19 @@ import Wire
             session: session, number: RequestNumber(rawValue: number),
             firstIncomplete: RequestNumber(rawValue: number), change: .create(creation))
     }
-    private static func isEntry(_ reply: MetadataReply?) -> Bool {
-        if case .outcome(.entry)? = reply { true } else { false }
+    private static func isGranted(_ reply: MetadataReply?) -> Bool {
+        if case .granted? = reply { true } else { false }
     }
     private static func isMade(_ reply: MetadataReply?) -> Bool {
-        if case .outcome(.created)? = reply { true } else { false }
+        if case .created? = reply?.plainOutcome { true } else { false }
     }
 
     @Test("A change waits for copies of what it touches, as long as somebody relies on them")
     func waiting() throws {
         let (group, sessions, _) = try MasterGroup.withFile()
         let leader = try group.watch(sessions[1], id: 1_000_001)
-        let share = MetadataQuery.session(.share(.root, number: 1, leader: leader))
-        #expect(Self.isEntry(group.query(share, sessions[1])))
+        let share = MetadataQuery.lease(.root, number: 1, leader: leader)
+        #expect(Self.isGranted(group.query(share, sessions[1])))
         let first = Self.making("first", sessions[0], 2)
         let place = try #require(group.leader)
         #expect(group.ask(first, of: place) == .outcome(.retry))
@@ -43,12 +43,12 @@ import Wire
         #expect(Self.isMade(group.ask(first, of: place)))
 
         // One recall does not pause the leases.
-        let again = MetadataQuery.session(.share(.root, number: 2, leader: leader))
-        #expect(Self.isEntry(group.query(again, sessions[1])))
+        let again = MetadataQuery.lease(.root, number: 2, leader: leader)
+        #expect(Self.isGranted(group.query(again, sessions[1])))
         // The copy of a client that is silent counts until its term is over.
         let second = Self.making("second", sessions[0], 3)
         #expect(group.ask(second, of: place) == .outcome(.retry))
-        let third = MetadataQuery.session(.share(.root, number: 3, leader: leader))
+        let third = MetadataQuery.lease(.root, number: 3, leader: leader)
         #expect(group.query(third, sessions[1]) == .outcome(.held(.none, .names(of: .root))))
         group.run(milliseconds: 2_200)
         #expect(Self.isMade(group.ask(second, of: place)))

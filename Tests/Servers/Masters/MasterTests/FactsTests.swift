@@ -1,4 +1,4 @@
-// What the leader does about the cell as a whole: formats, maintenance, disks that differ.
+// What the leader does about the cell as a whole: maintenance, disks that differ.
 
 import Base
 import Master
@@ -26,27 +26,6 @@ extension MasterGroup {
 }
 
 @Suite struct FactsTests {
-    @Test("New formats begin when the last master understands them, and are refused before")
-    func formats() throws {
-        let group = MasterGroup(
-            masters: 3, servers: 3, versions: [Hello.versions.upperBound, 4, 3])
-        let session = try #require(group.openSession(1))
-        group.run(milliseconds: 2_000)
-        #expect(group.facts()?.format == 0)
-        let rest = Operation.rest(group.servers[0].id, seconds: 60)
-        #expect(group.operate(session, 1, rest) == .refused(Refusal(.olderMaster, 3)))
-        group.upgrade(2)
-        let isRaised = group.run { $0.facts()?.format == 1 }
-        #expect(isRaised)
-        #expect(group.operate(session, 2, rest) == .done)
-        let key = Operation.allow(ClientKey(id: 5, name: "guest"))
-        #expect(group.operate(session, 3, key) == .refused(Refusal(.olderMaster, 2)))
-        group.upgrade(1)
-        let isNewest = group.run { $0.facts()?.format == Feature.newestFormat }
-        #expect(isNewest)
-        #expect(group.operate(session, 4, key) == .done)
-        #expect(group.halts.isEmpty)
-    }
 
     @Test("No copy is made for a server in maintenance until that is over")
     func maintenance() throws {

@@ -130,10 +130,7 @@ private struct Flood {
         let cell = try Flood()
         let directory = try cell.makeDirectory(isDelegated: true)
         let (flood, quiet) = cell.run(count: 4_100) { session, _ in
-            var lookup = MetadataRequest(
-                session: session, query: .read(.lookup(parent: directory, name: [66])))
-            lookup.isExtended = true
-            return lookup
+            MetadataRequest(session: session, query: .read(.lookup(parent: directory, name: [66])))
         }
         #expect(quiet == nil && flood[2_000] == nil && flood[3_000] == .retry)
     }

@@ -49,7 +49,7 @@ private final class Neighbours {
 
     func connect() {
         for server in group.servers {
-            let version = Feature.footprints.version
+            let version = Release.current.version
             group.deliver(.connected(.server(server.id), version: version), to: 0)
         }
         group.run(milliseconds: 1_000)

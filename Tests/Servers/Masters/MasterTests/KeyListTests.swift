@@ -17,15 +17,15 @@ private final class KeyedCell {
     private var supervisor: Supervisor
     private var slot = Slot.none
 
-    init(keys: UInt64, version: UInt16 = Feature.keyLists.version) {
+    init(keys: UInt64) {
         var options = SupervisorOptions(goal: 1, repairDelay: .seconds(10), trashTime: .seconds(1))
         options.smallCellDisks = -1
         let metadata = MasterState(rootMode: 0o755, rootUser: 0, rootGroup: 0)
         context = MasterContext(
             id: MasterID(rawValue: 1), metadata: metadata, options: options, seed: 1)
         supervisor = Supervisor(&context)
-        context.versions[.server(server.id)] = version
-        apply(.raise(format: Feature.newestFormat))
+        context.versions[.server(server.id)] = Release.current.version
+        apply(.raise(format: Release.current.format))
         for id in 1...keys { apply(.operate(allow(id))) }
         for _ in 0..<3 { _ = report() }
     }
@@ -65,7 +65,7 @@ private final class KeyedCell {
     }
 
     private func sent() -> [Frame] {
-        let secret = PermitSecret(number: 1, bytes: [], time: .zero, keys: [])
+        let secret = PermitSecret(number: 1, bytes: [], time: .zero)
         supervisor.sendOrders(masters: .none, secret: secret, &context)
         return exchange(&context.effects, with: []).compactMap { effect in
             guard case .send(_, let frame) = effect else { return nil }
@@ -108,32 +108,15 @@ private final class KeyedCell {
         #expect(try update(cell.announce()).removed == [4])
     }
 
-    @Test("An older disk gets a list that it can decode, with the keys that have sessions")
-    func olderDisk() throws {
-        let cell = KeyedCell(keys: 1_100, version: Feature.volumes.version)
-        cell.apply(.openSession(nonce: 1, label: "last"), keyID: 1_100)
-        let frames = cell.report()
-        let keys = try PermitSecret(try #require(frames.first { $0.kind == .permits })).keys
-        #expect(Set(keys).count == ClientKey.bound && keys.contains(1_100))
-        #expect(frames.allSatisfy { $0.kind != .keyListUpdate })
-    }
-
-    @Test("More than 1,024 keys need upgraded disks, and no tool gets a partial list")
-    func olderPeers() throws {
+    @Test("A cell with more than 1,024 keys reports them in pages")
+    func manyKeys() throws {
         let group = MasterGroup(masters: 1, servers: 1, goal: 1)
         group.run(milliseconds: 3_000)
         let session = try #require(group.openSession(1))
-        let server = Peer.server(group.servers[0].id)
-        group.deliver(.connected(server, version: Feature.volumes.version), to: 0)
         for id in 1...UInt64(ClientKey.bound) {
             try #require(group.change(session, id, .operate(allow(id))) == .done)
         }
-        let next = Change.operate(allow(2_000))
-        #expect(group.change(session, 1_025, next) == .refused(Refusal(.olderServer, 1)))
-        group.deliver(.connected(server, version: Feature.keyLists.version), to: 0)
-        #expect(group.change(session, 1_026, next) == .done)
-        #expect(group.query(.read(.keys)) == .outcome(.failed(.listTooLong)))
-        #expect(group.logLines.contains { $0.hasSuffix("E2BIG; upgrade that program") })
+        #expect(group.change(session, 1_025, .operate(allow(2_000))) == .done)
         let selection = KeySelection(first: "key-2000", count: 1, isExpired: false)
         let key = ClientKey(id: 2_000, name: "key-2000")
         #expect(group.query(.admin(.cell(.keys(selection)))) == .cell(.keys([key])))

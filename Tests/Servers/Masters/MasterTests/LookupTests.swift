@@ -17,29 +17,6 @@ import Wire
         term = try group.watch(sessions[1], id: 1_000_009)
     }
 
-    @Test("The query `resolve` of protocol 7 is a lookup, which can bring a lease")
-    func resolve() throws {
-        let lease = LeaseRequest(
-            directory: .root, name: Array("file".utf8), number: 1, leader: term, names: 128,
-            isWalk: false)
-        func decode(wantsLease: Bool, _ access: Rights) throws -> MetadataRequest {
-            var writer = ByteWriter()
-            for _ in 0..<3 { writer.write(UInt64(0)) }
-            writer.write(UInt8(45))
-            lease.encode(into: &writer)
-            writer.write(wantsLease)
-            writer.write(access.rawValue)
-            writer.writeList([[0x31], [0x32]] as [[UInt8]]) { $0.writeBytes($1) }
-            writer.write(UInt64(5))
-            return try MetadataRequest(
-                Frame(kind: .metadataRequest, head: writer.bytes, payload: []))
-        }
-        let lookup = MetadataQuery.read(.lookup(parent: .root, name: lease.name))
-        #expect(try decode(wantsLease: true, .read).body == .query(.session(.lease(lease))))
-        #expect(try decode(wantsLease: true, .write).body == .query(lookup))
-        #expect(try decode(wantsLease: false, []).body == .query(lookup))
-    }
-
     @Test("A new leader tells a mount of protocol 7 that a silent session may be writing")
     func silentWriter() throws {
         group.crash(try #require(group.leader))

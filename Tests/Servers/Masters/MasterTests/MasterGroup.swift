@@ -103,6 +103,34 @@ struct FakeServer {
     }
 }
 
+extension MetadataQuery {
+    static var firstStatusPage: Self { .admin(.cell(.status(after: nil))) }
+    static var firstKeyPage: Self {
+        .admin(.cell(.keys(KeySelection(first: "", count: 100, isExpired: false))))
+    }
+
+    /// Asks for the lease of a directory, as a listing does.
+    static func lease(_ directory: InodeID, number: UInt64, leader: UInt64) -> Self {
+        let request = LeaseRequest(
+            directory: directory, name: [], number: number, leader: leader, names: 128,
+            isWalk: false)
+        return .session(.lease(request))
+    }
+}
+
+extension MetadataReply {
+    /// The outcome of a change, without what the leader attaches to save the client a query.
+    var plainOutcome: Outcome? {
+        switch self {
+        case .outcome(let outcome), .annotated(let outcome, _): outcome
+        case .fenced(_, let reply): reply.plainOutcome
+        case .granted(let grants, _): .delegated(grants.map(\.attributes.inode))
+        case .volume(.overlay(let attributes, let layout, _)): .opened(attributes, layout)
+        default: nil
+        }
+    }
+}
+
 final class MasterGroup {
     /// A frame that arrives in the next millisecond.
     private struct Flight {
@@ -323,9 +351,7 @@ final class MasterGroup {
             }
         case .send(.client, let frame): replies[frame.request] = try? MetadataReply(frame)
         case .send(.server(let server), let frame):
-            if let notice = try? VolumeNotice(frame), notice.wantsReceipt {
-                confirm(notice.lastBarrier, by: server, to: index)
-            } else if let notice = try? PermitNotice(frame) {
+            if let notice = try? PermitNotice(frame) {
                 observeNotices(server, notice)
                 if notice.wantsReceipt { confirm(notice.lastBarrier, by: server, to: index) }
             }
@@ -444,8 +470,7 @@ final class MasterGroup {
             MetadataRequest(
                 session: session, number: RequestNumber(rawValue: number),
                 firstIncomplete: RequestNumber(rawValue: number), change: change))
-        guard case .outcome(let outcome) = reply else { return nil }
-        return outcome
+        return reply?.plainOutcome
     }
     /// A session of a cell in which no master is needed any more that every cell begins with (M18).
     func openSession(_ nonce: UInt64) -> SessionID? {
@@ -469,7 +494,9 @@ final class MasterGroup {
         return attributes
     }
     func status() -> CellStatus? {
-        guard case .status(let status) = query(.admin(.status)) else { return nil }
+        guard case .cell(.status(let status, isLast: true)) = query(.firstStatusPage) else {
+            return nil
+        }
         return status
     }
 }

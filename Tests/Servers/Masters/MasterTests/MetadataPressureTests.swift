@@ -78,7 +78,7 @@ extension VolumeGroup {
             slot = slot.next
             return state.apply(Command(time: .zero, action: action), slot: slot)
         }
-        apply(.raise(format: Feature.newestFormat))
+        apply(.raise(format: Release.current.format))
         guard case .session(let session, _) = apply(.openSession(nonce: 1, label: "")) else {
             throw FileError.io
         }

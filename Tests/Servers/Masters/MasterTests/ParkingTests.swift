@@ -13,20 +13,14 @@ extension MasterGroup {
         _ change: Change, _ session: SessionID, _ number: UInt64, id: UInt64
     ) throws {
         let number = RequestNumber(rawValue: number)
-        var request = MetadataRequest(
+        let request = MetadataRequest(
             session: session, number: number, firstIncomplete: number, change: change)
-        request.isExtended = true
         deliver(
             request.frame(request: 1_000_000 + id),
             from: .client(ConnectionID(rawValue: session.rawValue + 1)), to: try #require(leader))
         run(milliseconds: 10)
     }
-    fileprivate func outcome(_ id: UInt64) -> Outcome? {
-        switch replies[1_000_000 + id] {
-        case .outcome(let outcome), .annotated(let outcome, _): outcome
-        default: nil
-        }
-    }
+    fileprivate func outcome(_ id: UInt64) -> Outcome? { replies[1_000_000 + id]?.plainOutcome }
     /// Creates a directory that is delegated to the session.
     fileprivate func makeDelegated(_ session: SessionID, _ number: UInt64) throws -> InodeID {
         let creation = Creation(
@@ -67,7 +61,7 @@ extension MasterGroup {
         try group.send(.unlock([.names(of: directory)]), sessions[0], 3, id: 2)
         let leader = try group.watch(sessions[1], id: 1_000_009)
         func share(_ number: UInt64) -> MetadataQuery {
-            .session(.share(directory, number: number, leader: leader))
+            .lease(directory, number: number, leader: leader)
         }
         _ = group.query(share(1), sessions[1])
         let change = isDelegation ? .delegate([directory], names: 10) : creation(in: directory)

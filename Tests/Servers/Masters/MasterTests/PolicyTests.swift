@@ -24,7 +24,7 @@ extension MasterGroup {
         return Set(map.sets.map(\.configuration.members.count))
     }
     fileprivate var keyNames: [String] {
-        guard case .keys(let keys) = query(.read(.keys)) else { return [] }
+        guard case .cell(.keys(let keys)) = query(.firstKeyPage) else { return [] }
         return keys.map(\.name)
     }
     /// Creates a key that expires after so many seconds.

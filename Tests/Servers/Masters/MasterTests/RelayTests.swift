@@ -27,7 +27,7 @@ import Wire
     @Test("A follower forwards only to the leader that the client has named")
     func namedLeader() {
         forward(1, to: leader)
-        #expect(group.replies[1] == .format(Feature.newestFormat))
+        #expect(group.replies[1] == .format(Release.current.format))
         forward(2, to: (leader + 2) % 3)
         guard case .notLeader(let hint, _)? = group.replies[2] else {
             Issue.record("the request was forwarded")

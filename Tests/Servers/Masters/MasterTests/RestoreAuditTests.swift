@@ -18,7 +18,7 @@ private final class RestoredCell {
     private var now = Instant.zero
     /// What the server says about the chunks of each file.
     var presence: [InodeID: ChunkPresence] = [:]
-    var version = Feature.restoreAudit.version
+    var isConnected = true
     var isSilent = false
     private(set) var probes = 0
 
@@ -68,7 +68,7 @@ private final class RestoredCell {
 
     /// Makes the root a volume.
     func convert() {
-        apply(.raise(format: Feature.volumes.format))
+        apply(.raise(format: 3))
         change(.volume(.create(.root)))
         for _ in 0..<4 { apply(.maintainVolumes(isShortOfSpace: false)) }
     }
@@ -86,7 +86,8 @@ private final class RestoredCell {
     func run() throws -> RestoreLosses {
         for _ in 0..<100 {
             now = now + .milliseconds(100)
-            for (_, frame) in audit.step(metadata, versions: [.server(server): version], now: now) {
+            let versions = isConnected ? [Peer.server(server): Release.current.version] : [:]
+            for (_, frame) in audit.step(metadata, versions: versions, now: now) {
                 let asked = try AuditRequest(frame).probes
                 probes += asked.count
                 let reply = AuditReply(
@@ -148,14 +149,14 @@ struct RestoreAuditTests {
         #expect(failing == [false, false, true])
     }
 
-    @Test("Files stay unchecked while their server is too old or silent; then all are listed")
+    @Test("Files stay unchecked while their server is absent or silent; then all are listed")
     func unanswered() throws {
         let cell = RestoredCell()
         for index in 0..<1_500 { try cell.add("\(index)", .absent) }
         try cell.restore()
-        cell.version -= 1
+        cell.isConnected = false
         #expect(try cell.run() == RestoreLosses(unchecked: 1_500) && cell.probes == 0)
-        (cell.version, cell.isSilent) = (Feature.restoreAudit.version, true)
+        (cell.isConnected, cell.isSilent) = (true, true)
         #expect(try cell.run() == RestoreLosses(unchecked: 1_500))
         cell.isSilent = false
         let result = try cell.run()

@@ -8,12 +8,11 @@ import Wire
 private let setSize: UInt64 = 1 << 30
 
 extension MasterGroup {
-    /// Masters of these protocol versions, which close sets at `setSize`.
-    fileprivate static func withSmallSets(servers: Int, versions: [UInt16]) -> MasterGroup {
-        let group = MasterGroup(
-            masters: versions.count, servers: servers, versions: versions, balanceBytes: 1)
+    /// A master that closes sets at `setSize`.
+    fileprivate static func withSmallSets(servers: Int) -> MasterGroup {
+        let group = MasterGroup(masters: 1, servers: servers, balanceBytes: 1)
         group.adjust = { $0.setSize = setSize }
-        for index in versions.indices { group.start(index) }
+        group.start(0)
         group.run(milliseconds: 3_000)
         return group
     }
@@ -57,7 +56,7 @@ extension MasterGroup {
 
     /// A cell with 12 sets of 4 GiB on three servers, and an empty fourth server.
     fileprivate static func uneven() -> MasterGroup {
-        let group = withSmallSets(servers: 3, versions: [Hello.versions.upperBound])
+        let group = withSmallSets(servers: 3)
         for _ in 0..<3 {
             for set in group.allSets { group.store(4 << 30, in: set.id) }
             group.run(milliseconds: 200)
@@ -85,25 +84,12 @@ extension MasterGroup {
 @Suite struct SetReuseTests {
     @Test("Rotating 100 times the live data at most doubles the sets", arguments: [true, false])
     func rotation(deletesOldest: Bool) throws {
-        let group = MasterGroup.withSmallSets(servers: 5, versions: [Hello.versions.upperBound])
+        let group = MasterGroup.withSmallSets(servers: 5)
         group.checksIndexes = false
         let counts = group.rotate(passes: 100, deletesOldest: deletesOldest)
         try #require(counts.count == 100)
         print("rotation: \(counts[0]) sets after the first pass, \(counts[99]) after the last")
         #expect(counts[99] <= 2 * counts[0])
-    }
-
-    @Test("No set is reopened while a master of the previous release may apply the log")
-    func mixedReleases() {
-        let group = MasterGroup.withSmallSets(servers: 3, versions: [5, 5, 5])
-        let first = group.allSets.map(\.id)
-        for set in first { group.store(setSize, in: set) }
-        group.run(milliseconds: 300)
-        for set in group.allSets { group.store(first.contains(set.id) ? 0 : setSize, in: set.id) }
-        group.run(milliseconds: 300)
-        let sets = group.allSets
-        #expect(sets.count == 3 * first.count)
-        #expect(sets.filter { first.contains($0.id) }.allSatisfy { $0.isFull })
     }
 
     @Test("The leader extends an operator's continuing plan until the disks are equally full")

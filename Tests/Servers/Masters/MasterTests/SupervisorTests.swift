@@ -21,7 +21,7 @@ private final class SupervisedCell {
         context = MasterContext(
             id: MasterID(rawValue: 1), metadata: metadata, options: options, seed: 1)
         supervisor = Supervisor(&context)
-        submit(.raise(format: Feature.newestFormat))
+        submit(.raise(format: Release.current.format))
         run(seconds: 5)
     }
 
@@ -61,7 +61,7 @@ private final class SupervisedCell {
                 supervisor.didApply(action, outcome, &context)
                 supervisor.finish(purpose, outcome, &context)
             }
-            let secret = PermitSecret(number: 1, bytes: [], time: .zero, keys: [])
+            let secret = PermitSecret(number: 1, bytes: [], time: .zero)
             supervisor.sendOrders(masters: .none, secret: secret, &context)
             #expect(throws: Never.self) { try deliverOrders() }
             #expect(supervisor.indexFault(context) == nil)

@@ -18,7 +18,7 @@ final class VolumeGroup {
     init(goal: UInt8? = nil, hasReceipts: Bool = false, reportPause: Interval? = nil) throws {
         if let reportPause { group.reportPause = reportPause }
         for server in group.servers where hasReceipts {
-            group.deliver(.connected(.server(server.id), version: Feature.volumes.version), to: 0)
+            group.deliver(.connected(.server(server.id), version: Release.current.version), to: 0)
         }
         session = try #require(group.openSession(1))
         group.run(milliseconds: 1_000)
@@ -26,8 +26,8 @@ final class VolumeGroup {
         try #require(change(.volume(.create(directory))) == .done)
         group.run(milliseconds: 3_000)
         guard
-            case .volume(.volumes(let all, _, _, _))? = group.query(
-                .read(.volume(.volumes(after: .none))))
+            case .volume(.volumeDetails(let all, _, _, _))? = group.query(
+                .read(.volume(.volumeDetails(after: .none))))
         else { throw FileError.io }
         volume = try #require(all.first).volume.id
         try set(goal: goal)
@@ -62,7 +62,9 @@ final class VolumeGroup {
         change(.volume(.snapshot(volume, name: name, .manual, identity: 1)))
     }
     var snapshots: [VolumeSnapshot] {
-        guard case .volume(.snapshots(let all))? = group.query(.read(.volume(.snapshots(volume))))
+        guard
+            case .volume(.snapshotDetails(let all))? = group.query(
+                .read(.volume(.snapshotDetails(volume))))
         else {
             return []
         }

@@ -29,8 +29,8 @@ extension VolumeGroup {
     fileprivate func lease(_ directory: InodeID, to session: SessionID) throws {
         let term = try group.watch(session, id: 1_000_001)
         guard
-            case .outcome(.entry)? = group.query(
-                .session(.share(directory, number: 1, leader: term)), session)
+            case .granted? = group.query(
+                .lease(directory, number: 1, leader: term), session)
         else { throw FileError.io }
     }
 }
@@ -61,18 +61,14 @@ extension VolumeGroup {
         #expect(try cell.awaitedSession(creating: root) == cell.session)
     }
 
-    @Test("A cached subdirectory counts only for an older client", arguments: [false, true])
-    func cachedDirectory(isOlder: Bool) throws {
+    @Test("A creation does not wait for a client that only caches a subdirectory")
+    func cachedDirectory() throws {
         let cell = try VolumeGroup()
         let root = try cell.makeFilledDirectory().root
         let inner = try cell.create("d", in: root, kind: .directory).attributes.inode
-        if isOlder {
-            let opener = Peer.client(ConnectionID(rawValue: 1))
-            cell.group.deliver(.connected(opener, version: Feature.volumes.version), to: 0)
-        }
         let silent = try #require(cell.group.openSession(2))
         try cell.lease(inner, to: silent)
-        #expect(try cell.awaitedSession(creating: root) == (isOlder ? silent : nil))
+        #expect(try cell.awaitedSession(creating: root) == nil)
     }
 
     @Test("A creation does not recall the lease of the parent directory")

@@ -52,8 +52,8 @@ private final class ManagedCell {
         try #require(
             cell.change(.volume(.snapshot(volume, name: "s", .manual, identity: 1))) == .done)
         guard
-            case .volume(.snapshots(let all))? = cell.group.query(
-                .read(.volume(.snapshots(volume))))
+            case .volume(.snapshotDetails(let all))? = cell.group.query(
+                .read(.volume(.snapshotDetails(volume))))
         else { throw FileError.io }
         return try #require(all.first).id
     }
@@ -71,10 +71,7 @@ private final class ManagedCell {
 }
 
 private func volumes(_ reply: MetadataReply?) -> [VolumeStatus]? {
-    switch reply {
-    case .volume(.volumes(let all, _, _, _))?, .volume(.volumeDetails(let all, _, _, _))?: all
-    default: nil
-    }
+    if case .volume(.volumeDetails(let all, _, _, _))? = reply { all } else { nil }
 }
 
 @Suite struct VolumeKeyTests {
@@ -113,16 +110,15 @@ private func volumes(_ reply: MetadataReply?) -> [VolumeStatus]? {
     @Test("Listings have only the key's volumes, with paths below its directory")
     func listings() throws {
         let managed = try ManagedCell()
-        for query in [VolumeQuery.volumes(after: .none), .volumeDetails(after: .none)] {
-            let listed = try #require(volumes(managed.ask(.read(.volume(query)))))
-            #expect(listed.map(\.path) == [Array("/own".utf8)])
-            #expect(listed.map(\.volume.parent) == [.none])
-        }
+        let listed = try #require(
+            volumes(managed.ask(.read(.volume(.volumeDetails(after: .none))))))
+        #expect(listed.map(\.path) == [Array("/own".utf8)])
+        #expect(listed.map(\.volume.parent) == [.none])
         for directory in [managed.key.root, managed.cell.directory] {
             #expect(volumes(managed.ask(.read(.volume(.volumeAt(directory))))) == [])
         }
         for query in [
-            MetadataQuery.admin(.status), .read(.volume(.staleMirrors)),
+            MetadataQuery.firstStatusPage, .read(.volume(.staleMirrors)),
             .read(.volume(.shortfalls(from: 0))),
         ] {
             #expect(managed.ask(query) == .outcome(.failed(.notPermitted)))
@@ -135,12 +131,12 @@ private func volumes(_ reply: MetadataReply?) -> [VolumeStatus]? {
         for change in managed.changes(of: managed.own, try managed.snapshot(of: managed.own)) {
             #expect(managed.change(change) == .failed(.notPermitted), "\(change)")
         }
-        for query in [VolumeQuery.volumeDetails(after: .none), .snapshots(managed.own)] {
+        for query in [VolumeQuery.volumeDetails(after: .none), .snapshotDetails(managed.own)] {
             #expect(managed.ask(.read(.volume(query))) == .outcome(.failed(.notPermitted)))
         }
     }
 
-    @Test("The right needs log format 4, and changes one byte of a key's released encoding")
+    @Test("The right changes one byte of a key's released encoding")
     func format() throws {
         let key = ClientKey(id: 5, name: "driver", managesVolumes: true)
         let ordinary = ClientKey(id: 5, name: "driver", squashesRoot: false)
@@ -153,29 +149,14 @@ private func volumes(_ reply: MetadataReply?) -> [VolumeStatus]? {
         #expect(try ClientKey(from: &reader) == key)
         #expect(zip(bytes(key), bytes(ordinary)).filter { $0 != $1 }.map(\.0) == [2])
 
-        let newest = Hello.versions.upperBound
-        let group = MasterGroup(
-            masters: 3, servers: 3, versions: [newest, newest, Feature.volumes.version])
+        let group = MasterGroup(masters: 1)
         let session = try #require(group.openSession(1))
-        group.run(milliseconds: 2_000)
-        #expect(
-            group.change(session, 1, .operate(.allow(key))) == .refused(Refusal(.olderMaster, 3)))
-        group.upgrade(2)
-        group.run(milliseconds: 5_000)
         var reading = key
         reading.isReadOnly = true
         #expect(
             group.change(session, 2, .operate(.allow(reading))) == .refused(Refusal(.badSetting, 0))
         )
         #expect(group.change(session, 3, .operate(.allow(key))) == .done)
-        #expect(group.query(.read(.keys)) == .keys([key]))
-
-        // A client of an older release gets a key that it can decode.
-        let (leader, older) = (try #require(group.leader), Peer.client(ConnectionID(rawValue: 99)))
-        group.deliver(.connected(older, version: Feature.volumes.version), to: leader)
-        let request = MetadataRequest(session: .none, query: .read(.keys)).frame(request: 9_999)
-        group.deliver(request, from: older, to: leader)
-        group.run(milliseconds: 100)
-        #expect(group.replies[9_999] == .keys([ordinary]))
+        #expect(group.query(.firstKeyPage) == .cell(.keys([key])))
     }
 }

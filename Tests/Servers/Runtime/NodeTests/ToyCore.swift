@@ -117,7 +117,7 @@ final class ToyNode: Sendable {
     private let halted = Mutex<String?>(nil)
     let keys = KeyRing(key)
     let validKeys = Mutex<[UInt64]>([])
-    let hasVolumes = Mutex(false)
+    let isUpgraded = Mutex(false)
     let folder: String
     private let loop = Mutex<NodeLoop?>(nil)
 
@@ -140,7 +140,7 @@ final class ToyNode: Sendable {
                 return HostedCore(
                     step: { core.turn($0, $1) },
                     validKeys: { ValidKeys(ids: self.validKeys.withLock { $0 }, isCurrent: true) },
-                    requiredFeature: { self.hasVolumes.withLock { $0 } ? .volumes : .basics })
+                    isUpgraded: { self.isUpgraded.withLock { $0 } })
             })
         loop.withLock { $0 = started }
     }

@@ -87,27 +87,31 @@ struct WayTests {
         #expect(node.awaitHalt()?.contains("check --key") == true)
     }
 
-    @Test("Once the cell has volumes, an older client is disconnected and refused")
+    @Test("An upgraded master refuses the servers of the previous release, but not its clients")
     func olderRelease() throws {
         let node = try ToyNode(master(1))
         defer { node.stop() }
-        let client = client()
-        defer { client.shutDown() }
-        let ways = sequence(first: Way(to: node.address)) {
-            $0.next(after: .refused(.version, ""), to: node.address)
+        let identity = PeerIdentity(cell: cell, role: .chunkServer, node: 7)
+        let (client, server) = (client(), Dialer(identity: identity, keys: KeyRing(key)))
+        defer { for dialer in [client, server] { dialer.shutDown() } }
+        let older = try #require(
+            Way(to: node.address).next(after: .refused(.version, ""), to: node.address))
+        #expect(older.version == Release.previous.version)
+        let (oldClient, oldServer) = try (client.connect(by: older), server.connect(by: older))
+        node.isUpgraded.withLock { $0 = true }
+        let request = Frame(kind: .writeRequest, head: [1])
+        _ = try oldClient.call(request, timeout: .seconds(10))
+        for _ in 0..<5_000 where oldServer.isOpen { usleep(1_000) }
+        guard case .refused(.version, let text)? = oldServer.end else {
+            throw TransportError.timedOut
         }
-        let skipped = Int(Hello.versions.upperBound - Feature.clientKeys.version)
-        let older = Array(ways.prefix(skipped + 1))[skipped]
-        let old = try client.connect(by: older)
-        let new = try client.connect(to: node.address)
-        node.hasVolumes.withLock { $0 = true }
-        _ = try new.call(Frame(kind: .writeRequest, head: [1]), timeout: .seconds(10))
-        for _ in 0..<5_000 where old.isOpen { usleep(1_000) }
-        guard case .refused(.version, let text)? = old.end else { throw TransportError.timedOut }
         #expect(text.contains("upgrade"))
-        #expect(throws: TransportError.refused(.version, text)) { try client.connect(by: older) }
-        #expect(new.isOpen)
-        #expect(node.journal.saw { _ in node.surroundings?.refused.map(\.version) == [5] })
+        #expect(throws: TransportError.refused(.version, text)) { try server.connect(by: older) }
+        #expect(node.journal.saw { _ in node.surroundings?.refused.map(\.node) == [7] })
+        #expect(try server.connect(to: node.address).isOpen)
+        for connection in [oldClient, try client.connect(by: older)] {
+            _ = try connection.call(request, timeout: .seconds(10))
+        }
     }
 
     @Test("A client that is held back for long is told that the server is busy")

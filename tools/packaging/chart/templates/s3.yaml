@@ -1,5 +1,4 @@
-{{- /* After `helm upgrade --reuse-values`, the values may have no `s3`. */ -}}
-{{- if (.Values.s3).enabled -}}
+{{- if .Values.s3.enabled -}}
 {{- $s3 := .Values.s3 -}}
 {{- $component := list . "s3" -}}
 {{- $arguments := list (printf "--root=%s" $s3.root) "--listen=0.0.0.0:9000" "--metrics=0.0.0.0:7430"

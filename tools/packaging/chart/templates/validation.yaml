@@ -16,11 +16,11 @@
 {{- fail "keys.cellSecret, keys.controllerSecret and keys.nodeSecret must differ: the driver's pods must not hold the cell key" -}}
 {{- end -}}
 
-{{- if and (.Values.s3).enabled (not (or $cell.enabled .Values.keys.cellSecret .Values.keys.s3Secret)) -}}
+{{- if and .Values.s3.enabled (not (or $cell.enabled .Values.keys.cellSecret .Values.keys.s3Secret)) -}}
 {{- fail "the S3 gateways need a key: set keys.cellSecret to serve all access keys, or keys.s3Secret to serve one" -}}
 {{- end -}}
 
-{{- if and (.Values.s3).enabled .Values.keys.s3Secret (not .Values.s3.tlsSecret) (not (has "--plain" .Values.s3.extraArgs)) -}}
+{{- if and .Values.s3.enabled .Values.keys.s3Secret (not .Values.s3.tlsSecret) (not (has "--plain" .Values.s3.extraArgs)) -}}
 {{- fail "a client key cannot issue a certificate: with keys.s3Secret, set s3.tlsSecret, or add --plain to s3.extraArgs" -}}
 {{- end -}}
 

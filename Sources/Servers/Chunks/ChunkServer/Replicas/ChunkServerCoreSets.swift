@@ -240,7 +240,7 @@ extension ChunkServerCore {
     // MARK: configurations
 
     /// A configuration by order of the masters (C1).
-    mutating func configure(_ view: SetView, from master: MasterID, isAnswer: Bool) {
+    mutating func configure(_ view: SetView, isAnswer: Bool) {
         let next = view.configuration
         guard next.members.contains(disk) else { return }
         let index = sets.index(of: next.set) ?? addSet(next.set)
@@ -255,9 +255,7 @@ extension ChunkServerCore {
                     + "masters: their metadata is out of date, so the replica is left unchanged")
             return
         }
-        if next.primary == disk {
-            step(index, .require(reporter.olderMasters.contains(master) ? .none : view.number))
-        }
+        if next.primary == disk { step(index, .require(view.number)) }
         step(index, .configure(next))
     }
 

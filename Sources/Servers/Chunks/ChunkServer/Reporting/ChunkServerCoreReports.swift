@@ -24,7 +24,7 @@ extension ChunkServerCore {
             dropped: confirmed.dropped, cut: confirmed.cut, connections: surroundings.connections,
             fences: fences.settled, ends: confirmed.ends)
         report.mark = witness.last
-        if !reporter.olderMasters.contains(reporter.target) { report.medium = store.medium }
+        report.medium = store.medium
         effects.append(.send(.master(reporter.target), report.frame(request: number)))
     }
 
@@ -100,7 +100,7 @@ extension ChunkServerCore {
             frame.request, from: master, wantsAllSets: orders.wantsAllSets, now: now)
         guard phase == .serving else { return }
         if install(orders.fences) {
-            for view in orders.configurations { configure(view, from: master, isAnswer: isAnswer) }
+            for view in orders.configurations { configure(view, isAnswer: isAnswer) }
         }
         for drop in orders.drops { carryOut(drop) }
         for cut in orders.cuts { carryOut(cut) }

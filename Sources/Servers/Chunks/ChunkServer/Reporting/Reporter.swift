@@ -38,15 +38,8 @@ package struct Reporter: Sendable {
     /// The masters that were sent a report since their last refusal. They may have asked for all
     /// sets in an answer that was lost.
     private var contacted: Set<MasterID> = []
-    /// The masters whose release records neither accepted losses (C30) nor media.
-    private(set) var olderMasters: Set<MasterID> = []
 
     package init(masters: [MasterID]) { contact = LeaderContact(masters: masters) }
-
-    mutating func connect(_ master: MasterID, version: UInt16) {
-        olderMasters.remove(master)
-        if version < Feature.lostSets.version { olderMasters.insert(master) }
-    }
 
     package var target: MasterID { contact.target }
     /// Whether a leader answers the reports.

@@ -56,19 +56,12 @@ extension ChunkServerCore {
 
     mutating func takeNotice(_ frame: Frame, from master: MasterID) {
         do throws(DecodeError) {
-            let notice: VolumeNotice
-            if frame.kind == .permitNotice {
-                let new = try PermitNotice(frame)
-                clients.permits.voided.learn(new)
-                notice = VolumeNotice(lastBarrier: new.lastBarrier, wantsReceipt: new.wantsReceipt)
-            } else {
-                notice = try VolumeNotice(frame)
-                clients.permits.voided.voidAll(through: notice.lastBarrier)
-            }
+            let notice = try PermitNotice(frame)
+            clients.permits.voided.learn(notice)
             hasVolumes = true
             fences.install(barrier: notice.lastBarrier, sets, now: now)
             fences.sendReceipts(
-                to: notice.wantsReceipt ? master : nil, takesPartial: frame.kind == .permitNotice)
+                to: notice.wantsReceipt ? master : nil)
         } catch {
             alarm("invalid volume notice from master \(master): \(error)")
         }

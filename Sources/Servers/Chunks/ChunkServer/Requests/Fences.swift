@@ -25,7 +25,6 @@ struct Fences: Sendable {
     /// The leader that waits for a receipt, and the last receipts sent to it.
     private struct Recipient: Sendable {
         let master: MasterID
-        let takesPartial: Bool
         var sent: VolumeReceipt?
         var sentPartial: PartialReceipt?
     }
@@ -105,8 +104,8 @@ struct Fences: Sendable {
         return exchange(&settled, with: version) != version
     }
 
-    mutating func sendReceipts(to master: MasterID?, takesPartial: Bool) {
-        recipient = master.map { Recipient(master: $0, takesPartial: takesPartial) }
+    mutating func sendReceipts(to master: MasterID?) {
+        recipient = master.map { Recipient(master: $0) }
     }
     /// Returns the receipt if the leader waits for one and has not received this one.
     mutating func takeReceipt() -> (MasterID, VolumeReceipt)? {
@@ -118,7 +117,7 @@ struct Fences: Sendable {
     mutating func takePartialReceipt(_ sets: borrowing ReplicaTable) -> (MasterID, PartialReceipt)?
     {
         guard receipt.fences != version || receipt.lastBarrier != lastBarrier, due.isEmpty,
-            let leader = recipient, leader.takesPartial,
+            let leader = recipient,
             open.count + blocked.count <= PartialReceipt.listLength
         else { return nil }
         var excepted: [SetID] = []

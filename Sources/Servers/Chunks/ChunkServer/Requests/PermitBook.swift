@@ -12,18 +12,11 @@ struct PermitBook: Sendable {
     private var secrets: [PermitSecret] = []
     private var heard = Instant.zero
     private var keys: Set<UInt64> = []
-    /// The version of `keys`, or 0 if a leader of an older release sent them.
     private var keyVersion: UInt64 = 0
     /// Whether the leader has another list of keys. Any key may have been revoked, so the server
     /// must not serve client keys until it has the changes.
     private(set) var lacksKeyChanges = false
     var voided = VoidPermits()
-
-    /// Adopts the secret and the whole list of keys from a leader of an older release.
-    mutating func learn(_ secret: PermitSecret, now: Instant) {
-        guard adopt(secret, now: now) else { return }
-        (keys, keyVersion, lacksKeyChanges) = (Set(secret.keys), 0, false)
-    }
 
     /// Returns a request for the leader if the update does not apply to this server's list.
     mutating func learn(_ update: KeyListUpdate, now: Instant) -> KeyListRequest? {

@@ -15,7 +15,7 @@ struct VoidPermits: Sendable {
         return barrier > .zero && permit.until <= barrier + Limits.permitTime
     }
 
-    mutating func voidAll(through time: Timestamp) {
+    private mutating func voidAll(through time: Timestamp) {
         guard time > floor else { return }
         floor = time
         sessions = sessions.filter { $0.value > time }

@@ -65,8 +65,7 @@ struct ArchivePlacement: Sendable {
             return nil
         }
         let accepts = set.members.allSatisfy { disk in
-            cell.server(of: disk).flatMap { cell.versions[.server($0.id)] } ?? 0
-                >= Feature.archive.version
+            cell.server(of: disk).flatMap { cell.versions[.server($0.id)] } != nil
                 && (!cell.isFull(disk) || mayBorrow(bytes, on: disk, cell))
         }
         return accepts && set.acceptsWrites ? set : nil

@@ -55,7 +55,7 @@ struct Archiver: Sendable {
     mutating func advance(
         _ cluster: LiveCluster, _ local: LocalMaster, _ context: inout MasterContext
     ) {
-        guard context.isEnabled(.archive), let paxos = local.log.paxos else { return }
+        guard let paxos = local.log.paxos else { return }
         let cell = ArchiveContext(
             metadata: context.metadata, paxos: paxos, masters: local.roster.known, cluster: cluster,
             versions: context.versions, goal: (context.goal, cluster.goals(context).upperBound),
@@ -96,10 +96,10 @@ struct Archiver: Sendable {
             return false
         }
         // After a grace period, a disconnected server no longer delays the start of the archive.
-        let absent = cell.now - since < Limits.evictionGrace ? 0 : Feature.archive.version
-        return cell.metadata.cluster.serverRecords.allSatisfy {
-            cell.versions[.server($0.id), default: absent] >= Feature.archive.version
-        } && placement.choose(cell) != nil
+        let areAwaited = cell.now - since < Limits.evictionGrace
+        let servers = areAwaited ? cell.metadata.cluster.serverRecords : []
+        return servers.allSatisfy { cell.versions[.server($0.id)] != nil }
+            && placement.choose(cell) != nil
     }
 
     private mutating func planCheckpoint(_ cell: ArchiveContext, _ options: MasterConfiguration) {

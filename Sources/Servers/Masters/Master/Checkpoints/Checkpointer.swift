@@ -194,13 +194,11 @@ struct Checkpointer: Sendable {
     mutating func measure(
         _ log: ReplicatedLog, _ resources: ResourceWatch, _ context: inout MasterContext
     ) {
-        var usage = CheckpointSchedule.Usage(files.manifests, log.segments, resources)
-        // A master of an older release could not report its shortage.
-        if !context.isEnabled(.checkpointRequests) { usage.room = 0 }
+        let usage = CheckpointSchedule.Usage(files.manifests, log.segments, resources)
         measured = (usage, context.now + Limits.masterHeartbeat)
         guard schedule.isUrgent(usage), let paxos = log.paxos,
             let leader = paxos.leaderHint(now: context.now), leader != context.id,
-            context.supports(.checkpointRequests, .master(leader)),
+            context.isConnected(.master(leader)),
             let mark = paxos.peers(now: context.now).first(where: { $0.id == leader })?.checkpoints
                 .first
         else { return }

@@ -45,7 +45,6 @@ struct LogTimeWitness: Sendable {
 
     /// Proposes a new leader's first commands, which offset a clock jump and record an outage.
     func recordElection(lastLed: Instant?, _ context: inout MasterContext) {
-        guard context.isEnabled(.policy) else { return }
         if context.metadata.awaitsEnds || context.metadata.tree.hasVolumes, let anchor {
             let jump = context.logTime - (anchor.log + (context.now - anchor.at))
             if jump >= Self.smallestJump { context.submit(.postponeDeadlines(jump), for: .event) }

@@ -36,7 +36,7 @@ struct MasterClocks: Sendable {
         let error = context.date - own.wall
         guard error > Limits.clockTolerance || error * -1 > Self.smallestLag,
             (Timestamp.zero...Timestamp.latest).contains(own.wall),
-            context.isEnabled(.correctedDates), !context.proposals.isPending(.date)
+            !context.proposals.isPending(.date)
         else { return }
         let agreeing = masters.voters.count { voter in
             let time =

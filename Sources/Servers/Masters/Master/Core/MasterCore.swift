@@ -90,8 +90,7 @@ package struct MasterCore: NodeCore, Sendable {
     /// Runs the timers of Paxos. Turns that only serve requests or replicate entries skip this.
     @inline(never) private mutating func tick() {
         if let output = local.log.watchDamage(&context) { execute([output]) }
-        let usesLease = context.isEnabled(.leaderLease)
-        local.log.paxos?.usesLease = usesLease
+        local.log.paxos?.usesLease = true
         stepPaxos(.tick(clocks.wall))
         local.roster.observe(&local.log, &context)
     }
@@ -237,6 +236,7 @@ package struct MasterCore: NodeCore, Sendable {
         context.logTime = max(context.metadata.time, clocks.wall)
         leader = Leader(ballot, local.configuration, &context)
         local.reach.resetSurvey()
+        leader?.upgrade(local, &context)
         witness.recordElection(lastLed: local.roster.lastLed, &context)
         let held = context.metadata.restore.heldCount
         guard held > 0 else { return }

@@ -42,8 +42,6 @@ extension MasterCore {
         case (.pathProbe, _):
             try local.reach.receiveProbe(frame, from: peer, leader: otherLeader, &context)
         case (.hostReport, .master(let master)): clocks.note(try HostReport(frame).wall, of: master)
-        case (.linkProbe, .master(let follower)):
-            receiveCutOff(try LinkProbe(frame), from: follower)
         case (.linkProbe, .server(let server)), (.volumeReceipt, .server(let server)),
             (.partialReceipt, .server(let server)),
             (.writeReply, .server(let server)), (.auditReply, .server(let server)),
@@ -74,6 +72,9 @@ extension MasterCore {
         case .query(.admin(.cell(.master))):
             context.reply(.cell(.master(local.view(now: context.now))), to: address)
         case _ where !isLeading: redirect(address)
+        // The leader's first command raises the format of an older log.
+        case _ where !context.metadata.rules.includes(format: Release.previous.format):
+            context.reply(.retry, to: address)
         case .query(.admin(.order(let change))) where hasCellKey:
             context.report("an operator asked to \(change)")
             order(change, from: address)
@@ -119,14 +120,6 @@ extension MasterCore {
         where transferLeadership(to: follower) {
             context.report(reason, isAlarm: true)
         }
-    }
-
-    private mutating func receiveCutOff(_ notice: LinkProbe, from follower: MasterID) {
-        guard let contact = servers?.lastContact(with: notice.from),
-            local.reach.shouldYield(to: follower, for: notice, lastContact: contact, &context),
-            transferLeadership(to: follower)
-        else { return }
-        local.reach.noteYield(for: notice.from)
     }
 
     /// Starts a leadership transfer. Returns false if the follower lags or a transfer is running.

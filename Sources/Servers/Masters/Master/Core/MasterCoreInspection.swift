@@ -29,14 +29,8 @@ extension MasterCore {
     package var indexFault: String? { leader?.supervisor.indexFault(context) }
     /// The monitoring view of the cell; nil on a follower.
     package var report: CellReport? { leader.map { CellReport($0, local, context) } }
-    /// Peers without this feature are refused. The getter is mutating because a nonmutating one
-    /// would copy the whole core in every turn.
-    var requiredFeature: Feature {
-        @inline(never) mutating get {
-            guard context.metadata.tree.hasVolumes else { return .basics }
-            return context.metadata.tree.hasCodes ? .coding : .volumes
-        }
-    }
+    /// The getter is mutating because a nonmutating one would copy the whole core in every turn.
+    var isUpgraded: Bool { @inline(never) mutating get { context.isUpgraded } }
 
     /// Acts as if a client of the set had reported these servers as unreachable.
     package mutating func movePrimary(of set: SetID, awayFrom servers: Set<ServerID>) {

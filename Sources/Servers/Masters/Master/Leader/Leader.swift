@@ -102,7 +102,7 @@ struct Leader: Sendable {
         case (.coldBarrier(let volume), let outcome?):
             volumes.finishColdBarrier(of: volume, outcome, now: context.now)
         case (.tick, .some), (.skipRestore, .some), (.eviction, .some):
-            sharing.recordExpiries(sessions, context)
+            sharing.recordExpiries(context)
             let expired = sessions.takeExpired(context) { sharing.sessions + volumes.sessions }
             for session in expired { end(session) }
             supervisor.announceFences(version: context.metadata.sessions.fenceVersion)
@@ -137,8 +137,8 @@ struct Leader: Sendable {
         switch progress.step {
         case .observe: supervisor.shareFaults(with: local.roster.known.membership, &context)
         case .inspect:
-            sharing.observeFences(sessions, supervisor.cluster, context)
-            FormatUpgrade.propose(local.masters, &context)
+            sharing.observeFences(supervisor.cluster, context)
+            upgrade(local, &context)
             fences.advance(supervisor.cluster, &context)
             permits.ledger.applyReceipts(&supervisor.cluster, context)
         case .plan:
@@ -158,7 +158,7 @@ struct Leader: Sendable {
         -> PaxosTag?
     {
         if context.metadata.tree.hasVolumes {
-            volumes.advanceConversions(sessions, &sharing, &context)
+            volumes.advanceConversions(&sharing, &context)
             volumes.runTimers(local.resources, supervisor.cluster, &context)
             advanceBarriers(&context)
         }

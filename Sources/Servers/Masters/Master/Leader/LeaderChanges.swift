@@ -38,13 +38,11 @@ extension Leader {
             return local.log.acceptsEntry() && !requests.hasPendingChanges
                 ? .failed(.noSpace) : .retry
         }
-        if !context.isEnabled(.safeDefaults), queued.change.hasLockOfSafeDefaults {
-            return .failed(.notSupported)
-        }
+        if !context.isUpgraded, queued.change.needsUpgrade { return .failed(.notSupported) }
         guard case .operate(let operation) = queued.change else { return nil }
-        return FormatUpgrade.refusal(of: operation, local.masters, context)
-            ?? KeyCheck.refusal(of: operation, context)
-            ?? LossCheck.refusal(of: operation, supervisor.cluster, context)
+        // A new leader logs the initial policy in its first round.
+        guard context.metadata.policy.isSeeded else { return .retry }
+        return LossCheck.refusal(of: operation, supervisor.cluster, context)
             ?? Retirement.refusal(of: operation, supervisor.cluster, context)
     }
 
@@ -118,7 +116,7 @@ extension Leader {
         {
             return .park(.orphans)
         }
-        let hold = volumes.check(queued, sessions, sharing.files, context)
+        let hold = volumes.check(queued, sharing.files, context)
         guard case .park(let conflict)? = hold, case .barrier = conflict else { return hold }
         // The barrier need not wait if no client is writing to the volume.
         advanceBarriers(&context)
@@ -187,7 +185,7 @@ extension Leader {
         for origin in requests.takeFailed(tag) {
             switch origin {
             case .leader(let purpose): finish(purpose, nil, &context)
-            case .client(let address, _, _): context.reply(.retry, to: address)
+            case .client(let address, _): context.reply(.retry, to: address)
             }
             supervisor.requestRound()
         }
@@ -209,20 +207,20 @@ extension Leader {
         guard let origin else { return }
         switch origin {
         case .leader(let purpose): finish(purpose, outcome, &context)
-        case .client(let address, let opensFile, let isExtended):
+        case .client(let address, let opensFile):
             let outcome = located(volumes.attributed(outcome, of: action), &context)
             var reply = MetadataReply.outcome(outcome)
             if case .client(let session, let number, _, let change) = action {
                 sharing.didApply(
-                    change, outcome, by: session, address.peer, opens: opensFile, context)
+                    change, outcome, by: session, opens: opensFile, context)
                 didApplyChange(change, number, of: session, address, local, &context)
-                if isExtended { reply = extendedReply(outcome, to: change, by: session, context) }
+                reply = extendedReply(outcome, to: change, by: session, context)
                 if address.key != 0 {
                     KeyCheck.countDenial(outcome, of: change, &context)
                     reply = permits.attach(
                         to: reply, after: change, for: session, address.key, context)
                 }
-                if isExtended { reply = Self.fenced(reply, to: change, for: address.peer, context) }
+                reply = Self.fenced(reply, to: change, context)
             } else if case .session(let session, _) = outcome {
                 sessions.register(session, at: address, local, &context)
                 // The chunk servers need a new key only once it has a session.
@@ -245,15 +243,15 @@ extension Leader {
             sessions.register(session, at: address, local, &context)
             if context.metadata.sessions.contains(session) { resume(session) }
         case .closeSession:
-            sharing.recordExpiries(sessions, context)
+            sharing.recordExpiries(context)
             end(session)
         case .succeed(.supersede(let old, _, _))
         where context.metadata.predecessors.of(session).contains(old):
-            sharing.recordExpiries(sessions, context)
+            sharing.recordExpiries(context)
             sharing.supersede(old, by: session)
             end(old)
             supervisor.requestRound()
-        case .operate(.evict): sharing.recordExpiries(sessions, context)
+        case .operate(.evict): sharing.recordExpiries(context)
         case .volume(let change): volumes.didApply(change, number, of: session, context)
         case .operate(.revoke): supervisor.announceKeys(context)
         default: break
@@ -263,13 +261,12 @@ extension Leader {
     /// Adds the fence version to a grant. The previous holder may have lost it to a fence that an
     /// unreachable set does not know yet (K9).
     private static func fenced(
-        _ reply: MetadataReply, to change: Change, for peer: Peer, _ context: MasterContext
+        _ reply: MetadataReply, to change: Change, _ context: MasterContext
     ) -> MetadataReply {
         switch change {
         case .lock, .delegate:
             let version = context.metadata.sessions.fenceVersion
-            let isSent = version > 0 && !context.isOlder(peer, than: .fencedGrants)
-            return isSent ? .fenced(version, reply) : reply
+            return version > 0 ? .fenced(version, reply) : reply
         default: return reply
         }
     }

@@ -171,14 +171,8 @@ extension Leader {
             do throws(FileError) { reply = try result(of: queued, local, context) } catch {
                 sharing.cancelOpen(queued)
                 reply = .outcome(.failed(error))
-                if error == .listTooLong, case .read(.keys) = queued.query {
-                    context.report(
-                        "a key command of an older release cannot list more than "
-                            + "\(ClientKey.bound) keys and fails with E2BIG; upgrade that program")
-                }
             }
         }
-        KeyCheck.downgrade(&reply, for: address.peer, context)
         if address.key != 0 {
             reply = permits.attach(to: reply, for: session, address.key, context)
         }
@@ -212,9 +206,7 @@ extension Leader {
         // The lookup of a delegated directory must not wait for the recall, because the caller's
         // kernel locks the parent directory meanwhile.
         var hold = Hold.park(conflict)
-        if ofParent == nil, let found, found.kind == .directory,
-            !context.isOlder(request.address.peer, than: .parking)
-        {
+        if ofParent == nil, let found, found.kind == .directory {
             hold = .reply(.delegated(found))
         }
         requests.hold(request, hold, &context)
@@ -231,9 +223,6 @@ extension Leader {
         defer { if !isOpened { sharing.cancelOpen(queued) } }
         do throws(FileError) {
             var reply = try context.metadata.describe(request, with: key, by: session)
-            if context.isOlder(queued.address.peer, than: .contentVersions) {
-                for index in reply.items.indices { reply.items[index]?.contentVersion = 0 }
-            }
             let inodes = [request.directory] + reply.items.compactMap { $0?.attributes.inode }
             if let conflict = sharing.recallConflicts(over: inodes, for: session, context)
                 ?? permits.ledger.conflict(reading: inodes, context)
@@ -326,17 +315,11 @@ extension Leader {
             return reply
         case .abandoned(let version):
             return .abandoned(
-                try sharing.abandonedFiles(since: version, for: session, sessions, context))
+                sharing.abandonedFiles(since: version, for: session, context))
         case .downgrade(let leases, let term):
             return .outcome(sharing.downgrade(leases, term: term, of: session, context))
         // A lease request reaches this point only if it has no name, and was not granted.
         case .lease(let lease): return .outcome(.held(.none, .names(of: lease.directory)))
-        case .share(let inode, _, _):
-            let tree = context.metadata.tree
-            if tree.isHeld(inode, by: session) || tree.hasUnreportedFiles(in: inode) {
-                return .outcome(.held(session, .names(of: inode)))
-            }
-            return .outcome(.entry(try tree.attributes(ofShared: inode)))
         // A client with the cell key needs no permits.
         case .permits: return .permits([])
         default: throw .invalid
@@ -355,8 +338,7 @@ extension Leader {
         let opened = Outcome.opened(file, supervisor.cluster.servers.locate(layout, context))
         // The kernel reads the extended attribute `security.capability` before each write.
         // Reporting its absence here saves the client that query.
-        guard queued.request.message.isExtended,
-            let names = try? context.metadata.tree.extendedAttributes(file.inode),
+        guard let names = try? context.metadata.tree.extendedAttributes(file.inode),
             !names.contains(ExtendedAttribute.capability)
         else { return .outcome(opened) }
         var notes = ReplyNotes()

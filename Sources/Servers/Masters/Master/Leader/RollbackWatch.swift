@@ -22,13 +22,11 @@ struct RollbackWatch: Sendable {
 
     mutating func sendMarks(_ cluster: LiveCluster, _ context: inout MasterContext) {
         let waited = sent.map { context.now - $0.at } ?? Self.pause.repetition
-        // A witness reports its mark to any master, so none may run an older release.
-        guard waited >= Self.pause.news, !hasLostEntries, context.isEnabled(.logMarks),
-            let archive = context.metadata.archive.id
+        guard waited >= Self.pause.news, !hasLostEntries, let archive = context.metadata.archive.id
         else { return }
         // A new mark replaces the server's last one, which its report must have brought first.
         let servers = cluster.servers.up.prefix(Self.witnesses).filter {
-            context.supports(.logMarks, .server($0)) && cluster.servers.hasReported($0)
+            context.isConnected(.server($0)) && cluster.servers.hasReported($0)
         }
         let hasNews = context.metadata.archive.changed > applied.slot
         guard !servers.isEmpty, hasNews || servers != sent?.to || waited >= Self.pause.repetition

@@ -51,10 +51,8 @@ struct ResourceWatch: Sendable {
 
     mutating func watchMemory(checkpointBlocks blocks: Int, _ context: inout MasterContext) {
         let (bytes, percent) = (context.metadata.tree.metadataBytes, surroundings.memoryPercent)
-        let bound =
-            context.isEnabled(.largeCheckpoints)
-            ? CheckpointPlan.blockBound : CheckpointPlan.smallBound
-        let share = max(blocks * 100 / bound, context.metadata.tree.inodePercent)
+        let share = max(
+            blocks * 100 / CheckpointPlan.blockBound, context.metadata.tree.inodePercent)
         guard memory.observe(memoryPercent: percent, formatPercent: share, bytes: bytes) else {
             return
         }

@@ -33,8 +33,6 @@ package struct CellReport {
         -> MetadataReply
     {
         switch query {
-        // Older releases request the status in one piece.
-        case .status: return .status(status(of: metadata.cluster.serverRecords))
         case .map(let last): return .map(cluster.setMap(after: last))
         case .operations: return .operations(cluster.operations)
         case .clients(let last):
@@ -42,17 +40,13 @@ package struct CellReport {
             for (index, client) in clients.enumerated() {
                 clients[index].backlog =
                     leader.sharing.recalls.backlog(of: client.session) ?? client.backlog
-                guard !context.isOlder(peer, than: .safeDefaults) else { continue }
+                guard !context.isOutdated(peer) else { continue }
                 clients[index].writesBack = leader.sessions.reports[client.session]?.writesBack
             }
             return .clients(clients)
         case .events(let last):
-            let version = context.versions[peer] ?? .max
-            let events = metadata.events.page(after: last).filter {
-                Feature.version(ofFormat: $0.format) <= version
-            }
-            return .events(
-                version < Feature.eventAuthors.version ? events.map(\.withoutRemark) : events)
+            let known = (context.isOutdated(peer) ? Release.previous : .current).rules
+            return .events(metadata.events.page(after: last).filter { known.has($0.kind.rule) })
         case .facts: return .facts(metadata.cellFacts)
         case .cell(let query): return .cell(answer(query))
         // `MasterCore` answers these itself.
@@ -69,7 +63,6 @@ package struct CellReport {
         case .master: .master(local.view(now: context.now))
         case .clients(let last):
             .clients(metadata.clients(after: last).map { detail(of: $0.session, $0.label) })
-        case .expiredKeys: .expiredKeys(metadata.keys.expiredKeys.suffix(ClientKey.bound))
         case .key(let id): .keys(metadata.keys.key(id).map { [$0] } ?? [])
         case .keys(let wanted):
             .keys(
@@ -172,21 +165,19 @@ package struct CellReport {
             // The server may have been upgraded since.
             $0.role != .chunkServer || context.versions[.server(ServerID(rawValue: $0.node))] == nil
         }
-        func add(_ role: PeerRole, _ node: UInt64, _ version: UInt16?, label: String = "") {
-            guard let version, version < Hello.versions.upperBound else { return }
-            releases.append(OlderRelease(role: role, node: node, version: version, origin: label))
+        func add(_ role: PeerRole, _ node: UInt64, origin: String) {
+            releases.append(
+                OlderRelease(
+                    role: role, node: node, version: Release.previous.version, origin: origin))
         }
-        for master in local.masters.members.map(\.id) {
-            add(.master, UInt64(master.rawValue), context.versions[.master(master)])
+        for peer in leader.awaitedServers(local, context) {
+            let origin = context.isConnected(peer) ? "" : "not connected"
+            if case .master(let id) = peer { add(.master, UInt64(id.rawValue), origin: origin) }
+            if case .server(let id) = peer { add(.chunkServer, id.rawValue, origin: origin) }
         }
-        var processes: Set<UInt64> = []
-        for server in servers.up where processes.insert(server.unit).inserted {
-            add(.chunkServer, server.rawValue, context.versions[.server(server)])
-        }
-        for session in metadata.sessions.views {
-            add(
-                .client, session.id.rawValue, leader.sessions.versions[session.id],
-                label: session.label)
+        for session in metadata.sessions.views where leader.sessions.isOutdated[session.id] == true
+        {
+            add(.client, session.id.rawValue, origin: session.label)
         }
         return HostFacts(
             releases: releases, faults: hostFaults, outdatedDisks: cluster.outdatedDisks,

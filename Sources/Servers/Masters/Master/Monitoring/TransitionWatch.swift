@@ -37,7 +37,7 @@ struct TransitionWatch: Sendable {
     mutating func record(
         _ local: LocalMaster, leadingSince: Instant, _ context: inout MasterContext
     ) {
-        guard context.isEnabled(.policy), let peers = local.log.paxos?.peers(now: context.now)
+        guard let peers = local.log.paxos?.peers(now: context.now)
         else { return }
         for master in local.masters.voters {
             let isUp = master.id == context.id || peers.contains { $0.id == master.id && $0.isUp }

@@ -39,7 +39,7 @@ struct ClientConnections: Sendable {
         _ frame: Frame, of connection: ConnectionID, at host: String, to leader: MasterID?,
         _ context: inout MasterContext
     ) -> Bool {
-        guard let leader, frame.isForwarded(to: leader), context.supports(.relay, .master(leader))
+        guard let leader, frame.isForwarded(to: leader), context.isConnected(.master(leader))
         else { return false }
         let (key, version) = (keys[connection] ?? 0, context.versions[.client(connection)])
         context.effects.append(

@@ -1,8 +1,5 @@
 // Finds chunk servers that reach a follower but not the leader (C25, decision 0055). The follower
 // notifies the leader, whose `ReachSurvey` decides whether another master should lead.
-//
-// Older releases cannot take part in a survey. For their servers, the leader yields to the
-// follower, but only once until it hears from that server again (decision 0055).
 
 import Base
 import FileTree
@@ -13,17 +10,12 @@ import Wire
 struct ReachMonitor: Sendable {
     /// The longest interval between two reports to one master from a server that tries all masters.
     static let gap = Interval.seconds(5)
-    /// How long a server must fail to reach the leader before a follower reports it. The delay is
-    /// shorter if a survey will verify the fault.
-    private static let delay = (survey: Interval.seconds(2), transfer: Interval.seconds(10))
+    /// How long a server must fail to reach the leader before a follower reports it.
+    private static let delay = Interval.seconds(2)
     private static let noticeInterval = Interval.seconds(1)
 
     /// On a follower: the servers whose reports arrive here instead of at the leader.
     private var visits: [ServerID: (leader: MasterID, last: Instant, nextNotice: Instant)] = [:]
-    /// When a follower last reported that each chunk server cannot reach this master.
-    private var noticed: [ServerID: Instant] = [:]
-    /// The chunk server processes whose unreachability has already caused a leadership transfer.
-    private var yielded: Set<UInt64> = []
     @Indirect private var survey = ReachSurvey()
 
     /// Records a report that reached this master. `leader` is nil unless another master leads.
@@ -31,38 +23,27 @@ struct ReachMonitor: Sendable {
         of server: ServerID, at address: PeerAddress, leader: MasterID?,
         _ context: inout MasterContext
     ) {
-        noticed[server] = nil
-        yielded.remove(server.unit)
         let (now, known) = (context.now, visits.removeValue(forKey: server))
         // The leader refuses a copy of a server, and must not yield for it (S8).
         guard let leader, !context.metadata.cluster.isElsewhere(server, than: address) else {
             return
         }
-        let isSurveyed = context.canSurvey(server)
         guard let known, known.leader == leader, now - known.last < Self.gap else {
-            visits[server] = (
-                leader, now, now + (isSurveyed ? Self.delay.survey : Self.delay.transfer)
-            )
+            visits[server] = (leader, now, now + Self.delay)
             return
         }
         let isDue = now >= known.nextNotice
         visits[server] = (leader, now, isDue ? now + Self.noticeInterval : known.nextNotice)
-        guard isDue, context.supports(.linkProbes, .master(leader)) else { return }
-        let notice =
-            isSurveyed
-            ? PathProbe(.missed, server: server).frame()
-            : LinkProbe(leader: leader, from: server, to: server, address: address).frame()
-        context.send(.master(leader), notice)
+        guard isDue, context.isConnected(.master(leader)) else { return }
+        context.send(.master(leader), PathProbe(.missed, server: server).frame())
     }
 
     /// The chunk server processes that cannot reach this leader. Each is reported as a broken link
     /// from the server to itself.
     func cutOffLinks(among servers: [ServerID], _ context: MasterContext) -> [BrokenLink] {
         var seen: Set<UInt64> = []
-        return servers.filter { server in
-            let isNoticed = noticed[server].map { context.now - $0 < Self.gap } == true
-            return (isNoticed || survey.isCutOff(server, from: context.id))
-                && seen.insert(server.unit).inserted
+        return servers.filter {
+            survey.isCutOff($0, from: context.id) && seen.insert($0.unit).inserted
         }.map { BrokenLink(from: $0, to: $0) }
     }
 
@@ -81,7 +62,7 @@ struct ReachMonitor: Sendable {
             guard !context.metadata.cluster.hasRemoved(server) else { return }
             survey.noteMiss(of: server, at: follower, now: now)
         case (.request, .master):
-            if context.canSurvey(server) { context.send(.server(server), frame) }
+            if context.isConnected(.server(server)) { context.send(.server(server), frame) }
         case (.test, _):
             context.send(peer, PathProbe(.echo, server: server).frame(request: frame.request))
         case (.passed, .server(server)):
@@ -96,7 +77,7 @@ struct ReachMonitor: Sendable {
     mutating func advanceSurvey(of servers: [ServerID], _ context: inout MasterContext)
         -> [(follower: MasterID, reason: String)]
     {
-        let (own, tested) = (context.id, servers.filter { context.canSurvey($0) })
+        let (own, tested) = (context.id, servers.filter { context.isConnected(.server($0)) })
         for request in survey.advance(servers: tested, leader: own, now: context.now) {
             let probe = PathProbe(.request, server: request.server)
             context.send(
@@ -111,31 +92,4 @@ struct ReachMonitor: Sendable {
         }
     }
 
-    // MARK: Servers of older releases
-
-    /// Records a follower's notice that a chunk server cannot reach the leader. Returns true if the
-    /// leadership should move to that follower.
-    mutating func shouldYield(
-        to follower: MasterID, for notice: LinkProbe, lastContact: Instant,
-        _ context: inout MasterContext
-    ) -> Bool {
-        // A busy leader also makes servers try other masters, but it still gets their reports.
-        guard notice.from == notice.to, context.now - lastContact >= Self.gap,
-            !context.metadata.cluster.hasRemoved(notice.from)
-        else { return false }
-        if noticed.updateValue(context.now, forKey: notice.from) == nil {
-            context.report(
-                "the chunk server at \(notice.address.network) reaches master \(follower), "
-                    + "but not this master; check the network between the two hosts", isAlarm: true)
-        }
-        return !yielded.contains(notice.from.unit)
-    }
-
-    mutating func noteYield(for server: ServerID) { yielded.insert(server.unit) }
-}
-
-extension MasterContext {
-    fileprivate func canSurvey(_ server: ServerID) -> Bool {
-        isEnabled(.reachSurvey) && supports(.reachSurvey, .server(server))
-    }
 }

@@ -85,11 +85,10 @@ extension MasterContext {
     mutating func send(_ reply: MetadataReply, to address: ReplyAddress) -> Int {
         var frame = reply.frame(request: address.request)
         if frame.head.count > Limits.frameHead {
-            // Only older clients request replies without pagination.
             report(
-                "a reply to \(address.peer) has \(frame.head.count) bytes, which exceeds a frame: "
-                    + "upgrade that client, whose release does not support a cell of this size")
-            frame = MetadataReply.outcome(.failed(.notSupported)).frame(request: address.request)
+                "a reply to \(address.peer) has \(frame.head.count) bytes, which exceeds a frame",
+                isAlarm: true)
+            frame = MetadataReply.outcome(.failed(.io)).frame(request: address.request)
         }
         send(address.peer, frame)
         return frame.head.count

@@ -10,17 +10,17 @@ import Wire
 enum CommandOrigin: Sendable {
     case leader(Purpose)
     /// A client's request. `opensFile` means that the client also opens the file that it creates.
-    case client(ReplyAddress, opensFile: Bool, isExtended: Bool)
+    case client(ReplyAddress, opensFile: Bool)
 
     init(_ queued: QueuedChange) {
         var opensFile = false
         if case .create(let new) = queued.change { opensFile = new.kind == .file && new.isOpen }
         self = .client(
-            queued.address, opensFile: opensFile, isExtended: queued.request.message.isExtended)
+            queued.address, opensFile: opensFile)
     }
 
     var address: ReplyAddress? {
-        if case .client(let address, _, _) = self { address } else { nil }
+        if case .client(let address, _) = self { address } else { nil }
     }
 }
 

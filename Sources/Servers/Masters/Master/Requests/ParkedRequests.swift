@@ -72,11 +72,11 @@ struct ParkedRequests: Sendable {
     var isEmpty: Bool { entries.isEmpty }
     var waiters: [ReplyAddress] { entries.map(\.request.address) }
 
-    /// Parks a request. Returns false if the client does not support parking, the request has timed
-    /// out, or its tenant has used its share of the list (S16).
+    /// Parks a request. Returns false if it has timed out, or if its tenant has used its share of
+    /// the list (S16).
     mutating func add(_ request: ClientRequest, behind conflict: Conflict, now: Instant) -> Bool {
         let until = request.parkedUntil ?? now + Limits.requestPark
-        guard request.message.isExtended, now < until,
+        guard now < until,
             shares.hasRoom(for: request.tenant, limit: Self.bound)
         else { return false }
         var request = request

@@ -39,11 +39,6 @@ extension MasterState {
             return .outcome(
                 tree.obstacle(to: lock, of: session).map { .held($0.session, $0.lock) } ?? .done)
         case .format: return .format(format)
-        case .keys:
-            // An older tool cannot page. With a partial list, it would report that a key which it
-            // should revoke does not exist.
-            guard keys.count <= ClientKey.bound else { throw .listTooLong }
-            return .keys(keys.all)
         default: throw .invalid
         }
     }

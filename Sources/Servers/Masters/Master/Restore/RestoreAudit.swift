@@ -81,7 +81,7 @@ package struct RestoreAudit: Sendable {
             }
             guard let primary = metadata.cluster.set(probe.set)?.configuration.primary,
                 let server = metadata.cluster.disk(primary)?.server,
-                versions[.server(server), default: 0] >= Feature.restoreAudit.version
+                versions[.server(server)] != nil
             else { continue }
             requests[server, default: []].append(probe)
             inFlight.insert(probe)

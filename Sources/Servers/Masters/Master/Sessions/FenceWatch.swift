@@ -37,8 +37,7 @@ struct FenceWatch: Sendable {
             return context.submit(action, for: .fence)
         }
         (previous, cursors, budget) = (cursors, [:], Self.setsPerRound)
-        guard Self.isWaiting(context), context.metadata.tree.hasVolumes,
-            context.isEnabled(.footprints)
+        guard Self.isWaiting(context), context.metadata.tree.hasVolumes
         else { return }
         for action in releasesByFootprint(cluster, context) { context.submit(action, for: .fence) }
     }

@@ -51,8 +51,7 @@ enum KeyCheck {
             // Clear an unknown session ID, because another key may open that session meanwhile.
             if !hasSession { request.message.session = .none }
             switch query {
-            case .session(.share) where !hasSession: error = .stale
-            case .session(.share), .session(.awaitLock), .admin(.order), .admin(.checkpoint),
+            case .session(.awaitLock), .admin(.order), .admin(.checkpoint),
                 .admin(.part):
                 error = context.metadata.refusal(of: query, with: key, request.session)
             default: break
@@ -114,46 +113,6 @@ enum KeyCheck {
         }
         count(error, on: queued.query.subjects, &context)
         return .outcome(.failed(error))
-    }
-
-    /// Refuses a further client key while a connected chunk server could not learn all keys.
-    static func refusal(of operation: Operation, _ context: MasterContext) -> Outcome? {
-        let keys = context.metadata.keys
-        guard keys.clientKeyCount >= ClientKey.bound else { return nil }
-        switch operation {
-        case .allow(let key) where !key.isToken && keys.key(key.id) == nil: break
-        case .renewKey(let name, _) where keys.key(named: name) == nil: break
-        default: return nil
-        }
-        let older = context.versions.compactMap { peer, version -> ServerID? in
-            guard version < Feature.keyLists.version, case .server(let id) = peer else {
-                return nil
-            }
-            return id
-        }
-        return older.min().map { .refused(Refusal(.olderServer, UInt64($0.rawValue))) }
-    }
-
-    /// A release without `Feature.volumeKeys` can decode neither that right nor an owner. It gets
-    /// such a key as an ordinary one. So does a gateway that would not apply the key's umask.
-    static func downgrade(_ reply: inout MetadataReply, for peer: Peer, _ context: MasterContext) {
-        func known(_ keys: [ClientKey]) -> [ClientKey] {
-            guard context.isOlder(peer, than: .keyUmasks) else { return keys }
-            return keys.map { key in
-                var key = key
-                if key.owner?.hasUmask == true { key.owner = nil }
-                if context.isOlder(peer, than: .volumeKeys) {
-                    (key.managesVolumes, key.owner) = (false, nil)
-                }
-                return key
-            }
-        }
-        switch reply {
-        case .keys(let keys): reply = .keys(known(keys))
-        case .cell(.keys(let keys)): reply = .cell(.keys(known(keys)))
-        case .cell(.expiredKeys(let keys)): reply = .cell(.expiredKeys(known(keys)))
-        default: break
-        }
     }
 
     static func countDenial(_ outcome: Outcome, of change: Change, _ context: inout MasterContext) {
@@ -241,16 +200,14 @@ extension MasterState {
         switch query {
         case .admin: return .notPermitted
         // `VolumeReport` omits the volumes that the key does not manage.
-        case .read(.volume(.volumes)), .read(.volume(.volumeDetails)), .read(.volume(.volumeAt)),
+        case .read(.volume(.volumeDetails)), .read(.volume(.volumeAt)),
             .read(.volume(.storage)):
             return key.managesVolumes ? nil : .notPermitted
-        case .read(.volume(.snapshots(let id))) where key.managesVolumes,
-            .read(.volume(.snapshotDetails(let id))) where key.managesVolumes:
+        case .read(.volume(.snapshotDetails(let id))) where key.managesVolumes:
             return tree.isManaged(id, by: key) ? nil : .stale
         case .read(.volume(let query)) where query.needsCellKey: return .notPermitted
         // Without a session, the answer would not be limited to the key's directory.
-        case .read(.volume(.deleted)) where session == .none,
-            .read(.volume(.deletedFiles)) where session == .none:
+        case .read(.volume(.deletedFiles)) where session == .none:
             return .accessDenied
         case .read(.volume(.space(let inode))):
             return tree.rights(on: inode, with: key, by: session) == nil ? .stale : nil
@@ -307,7 +264,6 @@ extension SessionCall {
     fileprivate var rights: Rights {
         switch self {
         case .lease(let lease): lease.name.isEmpty ? .read : .search
-        case .share: [.read, .search]
         // `describe` checks each directory of a path.
         case .describe(let request): request.scope == .entries ? .read : []
         case .open, .openForWriting, .close, .opened, .writing, .wanted, .flushed, .awaitLock,

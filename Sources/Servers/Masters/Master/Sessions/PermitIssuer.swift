@@ -13,7 +13,7 @@ struct PermitIssuer: Sendable {
 
     init(term: UInt64, masterSecret: [UInt8]) {
         let bytes = Digest(hmacOf: Array("\(term)".utf8), key: masterSecret).bytes
-        secret = PermitSecret(number: term, bytes: bytes, time: .zero, keys: [])
+        secret = PermitSecret(number: term, bytes: bytes, time: .zero)
     }
 
     /// Adds permits for the chunks in a reply, and for the first chunks of a journal's new files.

@@ -11,9 +11,8 @@ struct SessionRegistry: Sendable {
 
     /// Each session's host and protocol version, if it was opened or renewed under this leader.
     private(set) var hosts: [SessionID: String] = [:]
-    private(set) var versions: [SessionID: UInt16] = [:]
-    /// Whether each session renews the label of a file when it opens the file for writing (V27).
-    private(set) var renewsLabels: [SessionID: Bool] = [:]
+    /// Whether a session runs the previous release. Each session of this leadership has an entry.
+    private(set) var isOutdated: [SessionID: Bool] = [:]
     private(set) var reports = ClientReports()
     /// The bytes on each disk that clients cannot reserve for buffered writes (K18).
     private let headroom: UInt64
@@ -30,21 +29,13 @@ struct SessionRegistry: Sendable {
         flow = (context.now, context.now)
     }
 
-    /// Nil until the session has been opened or renewed under this leader.
-    func supports(_ feature: Feature, _ session: SessionID) -> Bool? {
-        versions[session].map { $0 >= feature.version }
-    }
-
-    /// Records a session's host and protocol version. Logs an event for a join token.
+    /// Records a session's host and release. Logs an event for a join token.
     mutating func register(
         _ session: SessionID, at address: ReplyAddress, _ local: LocalMaster,
         _ context: inout MasterContext
     ) {
         guard context.metadata.sessions.contains(session) else { return }
-        versions[session] = context.versions[address.peer] ?? Hello.versions.upperBound
-        renewsLabels[session] =
-            renewsLabels[session] != false
-            && !context.isOlder(address.peer, than: .concurrentConversions)
+        isOutdated[session] = context.isOutdated(address.peer)
         guard case .client(let connection) = address.peer, let host = local.host(of: connection),
             context.metadata.keys.keyID(of: session) == address.key,
             hosts.updateValue(host, forKey: session) == nil,
@@ -65,7 +56,7 @@ struct SessionRegistry: Sendable {
         report.unreachable.removeAll { !supervisor.cluster.servers.isUp($0) }
         // The finding of `health` ends with the mount, but the event stays.
         if report.lostFiles > 0, reports[session]?.lostFiles ?? 0 == 0,
-            context.isEnabled(.safeDefaults)
+            context.isUpgraded
         {
             let label = context.metadata.sessions.label(of: session)
             context.record(.clientLostWrites, subject: session.rawValue, name: label)
@@ -90,8 +81,7 @@ struct SessionRegistry: Sendable {
 
     mutating func end(_ session: SessionID) {
         reports.remove(session)
-        renewsLabels[session] = nil
-        (hosts[session], versions[session]) = (nil, nil)
+        (hosts[session], isOutdated[session]) = (nil, nil)
     }
 
     /// Advances the log time while any deadline depends on it.
@@ -124,7 +114,7 @@ struct SessionRegistry: Sendable {
         let count = table.fenceVersion - exchange(&seenFences, with: table.fenceVersion)
         var candidates = Array(table.fences.suffix(Int(clamping: count)))
         if context.now >= nextFullCheck || count > table.fences.count {
-            candidates = tracked() + reports.sessions + versions.keys.sorted()
+            candidates = tracked() + reports.sessions + isOutdated.keys.sorted()
             nextFullCheck =
                 context.now + .milliseconds(10) * Int64(context.metadata.counts.sessions)
         }

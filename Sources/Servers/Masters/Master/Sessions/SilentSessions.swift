@@ -59,7 +59,7 @@ struct SilentSessions: Sendable {
             _ = needOrphans(inVolumes: false, context)
             return false
         // A volume lists a removed file only once its holders have released it (V11).
-        case .query(.read(.volume(.deleted))), .query(.read(.volume(.deletedFiles))):
+        case .query(.read(.volume(.deletedFiles))):
             return needOrphans(inVolumes: true, context)
         default: return false
         }
@@ -175,7 +175,7 @@ extension Leader {
 
     /// The command for a tick that enters the log now.
     @inline(never) mutating func tick(_ context: MasterContext) -> Command.Action {
-        guard context.isEnabled(.safeDefaults) else { return .tick }
+        guard context.isUpgraded else { return .tick }
         var silent = self.silent
         let (ending, new) = silent.review(sharing.writers, hosts: sessions.hosts, context) {
             hasRecalls(for: $0, context)

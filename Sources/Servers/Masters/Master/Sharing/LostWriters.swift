@@ -82,18 +82,14 @@ struct LostWriters: Sendable {
     /// Records the files of the sessions that have just expired. This must precede the removal of
     /// their writers and of their delegations.
     mutating func recordExpiries(
-        _ writers: FileWriters, _ sessions: SessionRegistry, _ context: MasterContext
+        _ writers: FileWriters, _ context: MasterContext
     ) {
         let newest = context.metadata.sessions.fenceVersion
         let count = newest - exchange(&recordedVersion, with: newest)
         guard count > 0, count <= Self.maxExpiries else { return }
         let expired = context.metadata.sessions.fences.suffix(Int(count))
         for (version, session) in zip((newest - count + 1)...newest, expired) {
-            // Clients have registered their writers since the release that introduced volumes.
-            let isKnown =
-                session > lastInherited
-                ? sessions.supports(.volumes, session) != false
-                : polls[session]?.isRegistered == true
+            let isKnown = session > lastInherited || polls[session]?.isRegistered == true
             let open = writers.files(of: session)
             guard isKnown, open.count <= AbandonedFiles.listLength,
                 let delegated = context.metadata.tree.entries(

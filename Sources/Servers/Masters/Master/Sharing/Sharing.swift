@@ -101,7 +101,6 @@ struct Sharing: Sendable {
             files.open(file, by: session)
             (queued.openedFile, queued.awaitedEntry) = (file, requests.lastRemoval)
         case .describe(let request):
-            guard context.isEnabled(.publications) else { return .refuse(.failed(.notSupported)) }
             guard let (file, place) = request.openedFile(in: context.metadata.tree) else { break }
             // If the name is about to change, the client opens the new file with a second query.
             if requests.isChanging(place) { lookups.record(.name(place), by: session, now: now) }
@@ -109,14 +108,8 @@ struct Sharing: Sendable {
             (queued.openedFile, queued.awaitedEntry) = (file, requests.lastRemoval)
         case .wanted(_, let term):
             leases.renew(session, term: term, now: now)
-            let peer = queued.address.peer
-            let isRegistered = term == leases.term && !context.isOlder(peer, than: .sharedWriters)
-            lost.notePoll(of: session, from: peer, isRegistered: isRegistered, now: now)
-        case .share(let directory, let number, let term):
-            guard term == leases.term, !leasePauses.isPaused(directory, now: now),
-                leases.add(directory, number: number, of: session)
-            else { return .refuse(.held(.none, .names(of: directory))) }
-            queued.awaitedEntry = requests.lastProposed
+            lost.notePoll(
+                of: session, from: queued.address.peer, isRegistered: term == leases.term, now: now)
         default: break
         }
         return nil
@@ -124,14 +117,14 @@ struct Sharing: Sendable {
 
     /// Updates the tables after an applied change. `opens` means that a create also opens its file.
     mutating func didApply(
-        _ change: Change, _ outcome: Outcome, by session: SessionID, _ peer: Peer, opens: Bool,
+        _ change: Change, _ outcome: Outcome, by session: SessionID, opens: Bool,
         _ context: MasterContext
     ) {
         let fence = context.metadata.sessions.fenceVersion
         switch (change, outcome) {
         case (_, .created(let file, _)):
             if opens { files.open(file.inode, by: session) }
-            guard !context.isOlder(peer, than: .sharedWriters),
+            guard
                 files.holders(of: file.inode).contains(session)
             else { break }
             writers.add(session, to: file.inode)
@@ -227,15 +220,15 @@ struct Sharing: Sendable {
     /// Follows the expiry and the fencing of sessions. Must precede `end` for an expired session,
     /// and the release of its delegations.
     mutating func observeFences(
-        _ sessions: SessionRegistry, _ cluster: LiveCluster, _ context: MasterContext
+        _ cluster: LiveCluster, _ context: MasterContext
     ) {
-        recordExpiries(sessions, context)
+        recordExpiries(context)
         lost.confirmFences(cluster, context)
     }
 
-    mutating func recordExpiries(_ sessions: SessionRegistry, _ context: MasterContext) {
+    mutating func recordExpiries(_ context: MasterContext) {
         guard lost.recordedVersion < context.metadata.sessions.fenceVersion else { return }
-        lost.recordExpiries(writers, sessions, context)
+        lost.recordExpiries(writers, context)
         notify(lost.alert(now: context.now))
     }
 
@@ -251,11 +244,9 @@ struct Sharing: Sendable {
 
     /// The files that may have changed without a commit (K11).
     mutating func abandonedFiles(
-        since version: UInt64, for session: SessionID, _ sessions: SessionRegistry,
-        _ context: MasterContext
-    ) throws(FileError) -> AbandonedFiles {
-        guard context.isEnabled(.keptPages) else { throw .notSupported }
-        recordExpiries(sessions, context)
+        since version: UInt64, for session: SessionID, _ context: MasterContext
+    ) -> AbandonedFiles {
+        recordExpiries(context)
         return lost.files(since: version, for: session, writers, context)
     }
 
@@ -320,8 +311,8 @@ struct Sharing: Sendable {
         let isClean =
             writers.isTailClean(file, fence: context.metadata.sessions.fenceVersion)
             && context.metadata.tree.obstacle(to: append, of: session) == nil
-        guard isClean || !context.isEnabled(.sharedWriters) else { return nil }
+        guard isClean else { return nil }
         locks.finish(append, of: session)
-        return .refuse(context.isEnabled(.sharedWriters) ? .done : .failed(.notSupported))
+        return .refuse(.done)
     }
 }

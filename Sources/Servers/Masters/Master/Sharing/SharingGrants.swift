@@ -158,8 +158,7 @@ extension Sharing {
     {
         let now = context.now
         let isEnabled =
-            context.isEnabled(.fileDelegations)
-            && context.metadata.tree.delegations.isEnabled == true
+            context.metadata.tree.delegations.isEnabled == true
         func knowsOpenFiles() -> Bool { files.unknown(now: now).allSatisfy { $0 == session } }
         switch change {
         case .create where isEnabled: return change

@@ -39,8 +39,8 @@ extension Sharing {
         {
             return false
         }
-        let wait = queued.request.message.isExtended ? Limits.lockPark : .zero
-        enqueue(.change(queued), for: lock, of: session, atMost: wait, &requests, &context)
+        enqueue(
+            .change(queued), for: lock, of: session, atMost: Limits.lockPark, &requests, &context)
         return true
     }
 
@@ -124,7 +124,7 @@ extension Sharing {
         guard case .lock = queued.change else { return .outcome(.retry) }
         var notes = ReplyNotes()
         notes.isQueued = true
-        return queued.request.message.isExtended ? .annotated(held, notes) : .outcome(held)
+        return .annotated(held, notes)
     }
 
     /// Removes an applied change from the lock queue, unless its client will retry.

@@ -20,7 +20,7 @@ struct RefreshReview: Sendable {
     /// Proposes the next exemptions. Returns the sessions that must refresh. A session whose
     /// exemption fails to be chosen gets the recall with its next poll.
     mutating func advance(
-        _ sessions: SessionRegistry, _ sharing: inout Sharing, _ context: inout MasterContext
+        _ sharing: inout Sharing, _ context: inout MasterContext
     ) -> [SessionID] {
         let previous = exchange(&reviewed, with: [:])
         var (holders, budget) = ([SessionID](), Self.turnBudget)
@@ -31,7 +31,7 @@ struct RefreshReview: Sendable {
             let unknown = Set(sharing.files.unknown(now: context.now))
             var exempt: [SessionID] = []
             for session in state.awaited where session > last && budget > 0 {
-                let held = Self.inodes(heldBy: session, sessions, sharing, context)
+                let held = Self.inodes(heldBy: session, sharing, context)
                 let mayHold =
                     unknown.contains(session)
                     || held.contains { context.metadata.tree.volume(of: $0) == state.volume }
@@ -50,18 +50,10 @@ struct RefreshReview: Sendable {
         return holders
     }
 
-    /// The inodes from which a session may have a label that it would use for a write. A client
-    /// opens the files of a leased directory for reading without a request. Before protocol 7, it
-    /// keeps their labels if it then opens them for writing.
+    /// The inodes from which a session may have a label that it would use for a write.
     private static func inodes(
-        heldBy session: SessionID, _ sessions: SessionRegistry, _ sharing: Sharing,
-        _ context: MasterContext
+        heldBy session: SessionID, _ sharing: Sharing, _ context: MasterContext
     ) -> [InodeID] {
-        var held = context.metadata.tree.locks.lockedInodes(of: session)
-        held += sharing.files.inodes(of: session)
-        if sessions.renewsLabels[session] != true {
-            held += sharing.leases.directories(of: session)
-        }
-        return held
+        context.metadata.tree.locks.lockedInodes(of: session) + sharing.files.inodes(of: session)
     }
 }

@@ -80,16 +80,9 @@ struct VolumeReport {
             return .permissions(
                 objects.map { tree.permission(for: $0, in: scope, key: key, session: session) })
         case .hiddenChunks(let files, let first):
-            guard context.isEnabled(.safeDefaults) else { throw .notSupported }
             return .hiddenChunks(
                 try tree.hiddenChunks(of: files, from: first, limit: VolumeQuery.page))
-        case .deleted(let path, let first):
-            let page = metadata.deletedFiles(in: UserScope(), for: session).entries(
-                at: path, from: first)
-            return .deleted(
-                page.entries.filter { $0.state != .restored }.map(\.file), next: page.next)
         case .deletedFiles(let query, let scope):
-            guard metadata.format >= Feature.deletedOrigins.format else { throw .notSupported }
             return try query.reply(
                 from: metadata.deletedFiles(in: scope, for: session), at: date)
         case .shortfalls(let first):
@@ -97,22 +90,20 @@ struct VolumeReport {
                 [cluster = metadata.cluster] in cluster.setClass(of: $0).goal
             }
             return .shortfalls(page.files, next: page.next)
-        case .volumes(let last), .volumeDetails(let last):
+        case .volumeDetails(let last):
             let limit = key == nil ? Self.volumePage + 1 : Int.max
             let rest = Array(
                 tree.volumes.all(after: last, limit: limit).lazy.filter(isVisible)
                     .prefix(Self.volumePage + 1))
             let page = statuses(of: Array(rest.prefix(Self.volumePage)))
-            let reply =
-                query == .volumes(after: last) ? VolumeReply.volumes : VolumeReply.volumeDetails
-            return reply(
-                page, rest.count > page.count ? page.last?.volume.id : nil, tree.hasVolumes,
-                tree.volumes.conflict.flatMap { visible([$0])[0] })
+            return .volumeDetails(
+                page, next: rest.count > page.count ? page.last?.volume.id : nil,
+                isEnabled: tree.hasVolumes,
+                conflict: tree.volumes.conflict.flatMap { visible([$0])[0] })
         case .volumeAt(let directory):
             let found = [tree.volume(at: directory)].compactMap(\.self).filter(isVisible)
             let conflict =
-                context.isEnabled(.concurrentConversions)
-                ? tree.conversions.conflict(at: directory) : tree.volumes.conflict
+                tree.conversions.conflict(at: directory)
             return .volumeDetails(
                 statuses(of: found), next: nil, isEnabled: tree.hasVolumes,
                 conflict: conflict.flatMap { visible([$0])[0] })
@@ -125,7 +116,6 @@ struct VolumeReport {
                 statuses(of: Array(stale.prefix(VolumeFault.limit))), next: nil,
                 isEnabled: tree.hasVolumes, conflict: nil)
         case .snapshotDetails(let volume): return .snapshotDetails(tree.snapshots.all(of: volume))
-        case .snapshots(let volume): return .snapshots(tree.snapshots.all(of: volume))
         case .changedInodes(let pair, let cursor):
             let page = try SnapshotComparison(pair, of: tree).inodes(from: cursor)
             return .inodes(page.inodes, next: page.next)

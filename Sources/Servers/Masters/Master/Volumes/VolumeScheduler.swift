@@ -58,33 +58,14 @@ struct VolumeScheduler: Sendable {
 
     /// Holds a change that cannot be proposed yet, and starts the barrier or recall that it needs.
     mutating func check(
-        _ queued: QueuedChange, _ sessions: SessionRegistry, _ files: OpenFiles,
+        _ queued: QueuedChange, _ files: OpenFiles,
         _ context: MasterContext
     ) -> Hold? {
-        // A master of an older release could not decode the entry.
-        if queued.change.namesRemover, !context.isEnabled(.deletedOrigins) {
-            return .refuse(.failed(.notSupported))
-        }
-        switch queued.change {
-        case .publish where !context.isEnabled(.publications),
-            .remove where !context.isEnabled(.publications):
-            return .refuse(.failed(.notSupported))
-        case .publish(let request)
-        where request.marksDirectory && !context.isEnabled(.directoryConditions):
-            return .refuse(.failed(.notSupported))
-        case .remove(let removal)
-        where removal.sparesKeys && !context.isEnabled(.directoryConditions):
-            return .refuse(.failed(.notSupported))
-        default: break
-        }
         guard case .volume(let change) = queued.change else {
             return context.metadata.tree.hasVolumes && !queued.isSettled(context)
                 ? checkQuota(queued, files, context) : nil
         }
         guard !queued.isSettled(context) else { return nil }
-        guard change.format <= context.metadata.format else {
-            return .refuse(.failed(.notSupported))
-        }
         let (session, number, tree) = (
             queued.session, queued.request.message.number, context.metadata.tree
         )
@@ -95,7 +76,7 @@ struct VolumeScheduler: Sendable {
                     tree.refusal(ofManagement: change, with: key) == nil
                 else { return nil }
             }
-            if let refusal = refusal(of: change, sessions, context) { return .refuse(refusal) }
+            if let refusal = refusal(of: change, context) { return .refuse(refusal) }
             if case .claim = change { return checkQuota(queued, files, context) }
             guard let volume = tree.barrier(of: change, by: session),
                 tree.refusal(of: change, by: session) == nil
@@ -137,19 +118,13 @@ struct VolumeScheduler: Sendable {
 
     /// Checks the preconditions that depend on the leader's unreplicated state.
     private func refusal(
-        of change: VolumeChange, _ sessions: SessionRegistry, _ context: MasterContext
+        of change: VolumeChange, _ context: MasterContext
     )
         -> Outcome?
     {
         switch change {
-        case .create where !context.metadata.tree.hasVolumes:
-            return refusal(toRequire: .volumes, sessions, context)
         case .setStorage(let volume, let options):
-            if let refusal = context.metadata.refusal(of: options, for: volume) {
-                return .refused(refusal)
-            }
-            let isFirst = options.ownCode != nil && !context.metadata.tree.hasCodes
-            return isFirst ? refusal(toRequire: .coding, sessions, context) : nil
+            return context.metadata.refusal(of: options, for: volume).map(Outcome.refused)
         case .remove(let volume):
             let table = context.metadata.tree.volumes
             let hadGoal = table[volume]?.goalBarrier ?? .none != .none
@@ -159,22 +134,6 @@ struct VolumeScheduler: Sendable {
             return .refused(Refusal(.layersTooDeep, 0))
         default: return nil
         }
-    }
-
-    /// Names a server or a client that the cell would refuse once it requires the feature.
-    private func refusal(
-        toRequire feature: Feature, _ sessions: SessionRegistry, _ context: MasterContext
-    ) -> Outcome? {
-        for server in context.metadata.cluster.serverRecords
-        where context.isOlder(.server(server.id), than: feature) {
-            return .refused(Refusal(.olderServer, UInt64(server.id.rawValue)))
-        }
-        let all = context.metadata.sessions.views.filter { $0.deadline > context.logTime }.map(\.id)
-        if let older = all.first(where: { sessions.supports(feature, $0) == false }) {
-            return .refused(Refusal(.olderClient, older.rawValue))
-        }
-        // A client's version is unknown until it renews its session with this leader.
-        return all.contains { sessions.supports(feature, $0) == nil } ? .retry : nil
     }
 
     /// Names the late client in the outcome of a request. It must precede `didApply`.
@@ -268,38 +227,35 @@ struct VolumeScheduler: Sendable {
         func mustPurge() -> Bool {
             context.metadata.tree.deleted.holdsSpace && cluster.isNearlyFull(context)
         }
-        let (hasRoom, isScoped) = (resources.shortage == nil, context.isEnabled(.metadataLimits))
+        let hasRoom = resources.shortage == nil
         jobs.advance(&context)
         let isCheckDue = schedules.takeCheck(now: context.now)
         if hasRoom { beginSchedules(context) } else { schedules.cancelRound() }
         if context.metadata.tree.hasCodes { beginColdBarriers(&context) }
         expiries.isShortOfMemory = resources.needsMemory
-        if isCheckDue, isScoped { expiries.scan(context.metadata.tree, at: context.date) }
+        if isCheckDue { expiries.scan(context.metadata.tree, at: context.date) }
         if context.metadata.tree.hasSteps || !expiries.isEmpty
             || isCheckDue
                 && context.metadata.tree.hasExpired(
-                    at: context.date, format: context.metadata.format,
+                    at: context.date, rules: context.metadata.rules,
                     isShortOfSpace: mustPurge(), scope: expiries.scope)
         {
             steps.request(now: context.now)
         }
         guard steps.begin(now: context.now) else { return }
-        let step: Command.Action =
-            isScoped
-            ? .maintainScope(expiries.beginStep(), isShortOfSpace: mustPurge())
-            : .maintainVolumes(isShortOfSpace: mustPurge())
+        let step = Command.Action.maintainScope(expiries.beginStep(), isShortOfSpace: mustPurge())
         context.submit(step, for: .volumeStep)
     }
 
     /// Recalls the delegations and the labels that conversions wait for (V9).
     mutating func advanceConversions(
-        _ sessions: SessionRegistry, _ sharing: inout Sharing, _ context: inout MasterContext
+        _ sharing: inout Sharing, _ context: inout MasterContext
     ) {
         guard !context.metadata.tree.conversions.isEmpty else { return }
         for conversion in context.metadata.tree.conversions.running {
             sharing.recall(context.metadata.tree.obstacle(toWalkOf: conversion), context)
         }
-        barriers.notify(refreshes.advance(sessions, &sharing, &context))
+        barriers.notify(refreshes.advance(&sharing, &context))
     }
 
     /// Schedules the next background step if work remains. Purges for lack of space run only once a
@@ -310,7 +266,7 @@ struct VolumeScheduler: Sendable {
         let hasMore =
             state.tree.hasSteps || !expiries.isEmpty
             || state.tree.hasExpired(
-                at: state.date, format: state.format, isShortOfSpace: false, scope: expiries.scope)
+                at: state.date, rules: state.rules, isShortOfSpace: false, scope: expiries.scope)
         steps.end(hasMore: hasMore, now: context.now)
     }
 

@@ -193,7 +193,6 @@ struct SetAllocator: Sendable {
         of setClass: SetClass, on disk: DiskID, _ sets: SetTable, _ context: inout MasterContext,
         where isSuitable: (SetConfiguration) -> Bool
     ) -> SetConfiguration? {
-        guard context.isEnabled(.policy) else { return nil }
         for id in reusable.next(on: disk, limit: Self.reuseCandidates) {
             context.work.sets += 1
             guard let state = sets[id], state.record.isFull, state.isHalfEmpty(context),

@@ -109,7 +109,7 @@ struct Balancer: Sendable {
     /// Skips a move for which no target works, so that every plan ends (C23).
     static func skipStalledMove(_ sets: SetTable, _ context: inout MasterContext) {
         guard let plan = context.metadata.rebalancer.plan, plan.state == .running,
-            context.isEnabled(.policy), !context.proposals.isPending(.operate)
+            !context.proposals.isPending(.operate)
         else { return }
         let stalled = plan.moves.first { move in
             move.state == .waiting && sets.stalled.contains(move.set)
@@ -154,7 +154,7 @@ extension MasterContext {
     fileprivate var tolerance: UInt8 { metadata.settings.values.balance ?? Limits.balancePercent }
 
     fileprivate var balancesAutomatically: Bool {
-        tolerance > 0 && isEnabled(.settings) && metadata.settings.mayBalance
+        tolerance > 0 && metadata.settings.mayBalance
     }
 
     fileprivate var mayStartPlan: Bool {

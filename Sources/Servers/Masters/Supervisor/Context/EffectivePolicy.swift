@@ -80,7 +80,7 @@ extension MasterContext {
     /// Logs the inferred policy. Runs before every round, so that repair never uses too low a goal.
     mutating func seedPolicy() {
         inference.observe(departures, metadata)
-        guard isEnabled(.policy), !proposals.isPending(.seed) else { return }
+        guard !proposals.isPending(.seed) else { return }
         let policy = effectivePolicy
         if policy.goal > metadata.policy.goal { submit(.seedPolicy(policy), for: .seed) }
         if let action = metadata.rootOwnerCommand { submit(action, for: .seed) }

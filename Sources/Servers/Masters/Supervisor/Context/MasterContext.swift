@@ -85,19 +85,15 @@ package struct MasterContext: Sendable {
         (proposals, inference) = (Proposals(), GoalInference())
     }
 
-    /// Whether the log format permits the feature's commands.
-    @inline(__always) package func isEnabled(_ feature: Feature) -> Bool {
-        metadata.format >= feature.format
-    }
+    /// Whether the features of the current release are on.
+    @inline(__always) package var isUpgraded: Bool { metadata.rules.isUpgraded }
 
-    /// Whether a server or master is connected and has the feature.
-    @inline(__always) package func supports(_ feature: Feature, _ peer: Peer) -> Bool {
-        versions[peer] ?? 0 >= feature.version
-    }
+    /// The peer must be a server or a master.
+    @inline(__always) package func isConnected(_ peer: Peer) -> Bool { versions[peer] != nil }
 
-    /// Whether a peer is connected and lacks the feature.
-    @inline(__always) package func isOlder(_ peer: Peer, than feature: Feature) -> Bool {
-        versions[peer] ?? .max < feature.version
+    /// Whether a peer is connected, and runs the previous release.
+    @inline(__always) package func isOutdated(_ peer: Peer) -> Bool {
+        versions[peer] == Release.previous.version
     }
 
     @inline(__always) func disk(_ id: DiskID) -> DiskRecord? { metadata.cluster.disk(id) }
@@ -127,6 +123,6 @@ package struct MasterContext: Sendable {
 
     /// Proposes an entry for `martlet events`.
     package mutating func record(_ kind: CellEvent.Kind, subject: UInt64 = 0, name: String = "") {
-        if isEnabled(.policy) { submit(.record(kind, subject: subject, name: name), for: .event) }
+        submit(.record(kind, subject: subject, name: name), for: .event)
     }
 }

@@ -36,7 +36,7 @@ enum LinkFaults {
         let (known, goal) = (Set(cluster.links.broken), cluster.goals(context).lowerBound)
         let servers = cluster.servers.table.states.filter {
             $0.isUp && !$0.isRefused && context.metadata.cluster.server($0.id) != nil
-                && context.supports(.linkProbes, .server($0.id))
+                && context.isConnected(.server($0.id))
         }.map(\.id)
         for server in servers where awaitsProbe(server, goal, cluster.links, context) {
             guard let peer = servers.first(where: { $0.unit != server.unit }) else { break }
@@ -75,7 +75,7 @@ enum LinkFaults {
     static func awaitsProbe(
         _ server: ServerID, _ goal: Redundancy, _ links: LinkMonitor, _ context: MasterContext
     ) -> Bool {
-        goal.toleratedLosses == 0 && context.supports(.linkProbes, .server(server))
+        goal.toleratedLosses == 0 && context.isConnected(.server(server))
             && !links.wasReached(server)
     }
 

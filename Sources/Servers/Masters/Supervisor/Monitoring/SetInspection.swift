@@ -1,5 +1,5 @@
 // Derives faults and totals from the status of sets. The leader applies these rules to the sets
-// that change. Commands apply them to all sets for fsck, or if the leader runs an older release.
+// that change. Commands apply them to all sets for fsck.
 
 package import Base
 package import Placement

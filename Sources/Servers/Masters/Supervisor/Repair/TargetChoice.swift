@@ -193,7 +193,7 @@ extension Repairer {
         -> Interval
     {
         let away = context.metadata.resting.filter { rest in
-            servers.table.read(rest.server) { $0.isUp && $0.inventory.isComplete } == false
+            servers.table.read(rest.server) { $0.isUp && $0.inventory.isConfirmed } == false
                 && context.metadata.cluster.disks(of: rest.server).contains { disk in
                     !state.configuration.members.contains(disk.id)
                         && context.departures.wasLeaving(disk.id, at: state.record.memberLeft)

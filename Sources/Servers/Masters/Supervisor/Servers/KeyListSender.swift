@@ -34,7 +34,7 @@ struct KeyListSender: Sendable {
     mutating func frame(for server: ServerID, _ secret: PermitSecret, _ context: MasterContext)
         -> Frame?
     {
-        guard context.supports(.clientKeys, .server(server)) else { return nil }
+        guard context.isConnected(.server(server)) else { return nil }
         let (list, last) = (context.metadata.keys.list, servers[server])
         if !context.isSmallCell, let sent = last?.sent, last?.version == list.version,
             context.now - sent < Self.interval
@@ -44,11 +44,6 @@ struct KeyListSender: Sendable {
         servers[server] = (list.version, context.now)
         // A revocation can restore the announced version, and must then be announced too.
         if announced != list.version { announced = nil }
-        guard context.supports(.keyLists, .server(server)) else {
-            var secret = secret
-            secret.keys = listForOlderServer(context.metadata.keys)
-            return secret.frame()
-        }
         // After an election or a reconnection, a server most likely has the current list.
         // A small cell can afford the whole list, which saves a restarted server a round trip.
         let base = last?.version ?? (context.isSmallCell ? 0 : list.version)
@@ -69,11 +64,4 @@ struct KeyListSender: Sendable {
         return sortedList.ids
     }
 
-    /// An older release accepts only `ClientKey.bound` keys. Keys that have a session go first.
-    private mutating func listForOlderServer(_ keys: KeyTable) -> [UInt64] {
-        guard keys.count > ClientKey.bound else { return sorted(keys.list) }
-        let used = keys.keysInUse.filter { keys.key($0)?.isToken == false }
-        let others = keys.clientKeys(after: 0, count: ClientKey.bound).map(\.id)
-        return Array((used.sorted() + others.filter { !used.contains($0) }).prefix(ClientKey.bound))
-    }
 }

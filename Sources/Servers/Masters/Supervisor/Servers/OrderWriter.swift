@@ -31,7 +31,7 @@ struct OrderWriter {
     ) {
         (self.masters, self.moves, self.changesSets) = (masters, moves, changesSets)
         self.secret = PermitSecret(
-            number: secret.number, bytes: secret.bytes, time: context.logTime, keys: [])
+            number: secret.number, bytes: secret.bytes, time: context.logTime)
         fenceVersion = context.metadata.sessions.fenceVersion
     }
 
@@ -107,11 +107,10 @@ struct OrderWriter {
     private func sendPermitRules(
         to server: ServerID, _ cluster: inout LiveCluster, _ context: inout MasterContext
     ) {
-        if context.metadata.tree.hasVolumes, context.supports(.volumes, .server(server)) {
+        if context.metadata.tree.hasVolumes, context.isConnected(.server(server)) {
             let receipt = cluster.servers.table.read(server) { $0.receipt } ?? VolumeReceipt()
             let notice = cluster.notices.next(
-                to: server, receipt: receipt, fences: fenceVersion,
-                namesSessions: context.supports(.footprints, .server(server)))
+                to: server, receipt: receipt, fences: fenceVersion)
             context.send(.server(server), notice)
         }
     }

@@ -42,17 +42,14 @@ struct PermitNotices: Sendable {
         exchange(&recipients[server, default: Recipient()].partialReceipt, with: receipt) != receipt
     }
 
-    /// The next notice to a server. A server of an older release voids the permits of all sessions.
+    /// The next notice to a server.
     mutating func next(
-        to server: ServerID, receipt: VolumeReceipt, fences: UInt64, namesSessions: Bool
+        to server: ServerID, receipt: VolumeReceipt, fences: UInt64
     ) -> Frame {
         let (recipient, last) = (recipients[server] ?? Recipient(), voided.last?.time ?? start)
         recipients[server, default: Recipient()].sent = last
         let wantsReceipt =
             receipt.fences != fences || receipt.lastBarrier < max(horizon, recipient.awaited)
-        guard namesSessions else {
-            return VolumeNotice(lastBarrier: last, wantsReceipt: wantsReceipt).frame()
-        }
         let previous = max(recipient.sent, start)
         let sessions = voided.reversed().prefix { $0.time > previous }.map { $0.session }
         return PermitNotice(

@@ -104,8 +104,7 @@ struct ReportReader: Sendable {
             if !set.slow.isEmpty, let changed { slowDisks.suspectMembers(of: changed, context) }
         }
         confirm(report, cluster.sets, &context)
-        let mayProbe = context.supports(.pagedReports, .server(report.server))
-        cluster.servers.recordBody(of: report, number: number, mayProbe: mayProbe)
+        cluster.servers.recordBody(of: report, number: number)
     }
 
     /// Stores the report of one replica. Returns the set's state if the report has changed it.

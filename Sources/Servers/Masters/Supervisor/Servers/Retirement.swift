@@ -63,7 +63,7 @@ package enum Retirement {
         }
         var found = lost.compactMap { map.setIDs(on: $0).first(where: isNeeded) }
         // A set without a member on these disks can lack replicas only if it is unhealthy.
-        if removed.allSatisfy({ cluster.servers.inventory(of: $0).isComplete }) {
+        if removed.allSatisfy({ cluster.servers.inventory(of: $0).isConfirmed }) {
             found += lost.compactMap { disk in
                 sets.strays(on: disk).first {
                     (isExact || sets.unhealthy.contains($0)) && isNeeded($0)

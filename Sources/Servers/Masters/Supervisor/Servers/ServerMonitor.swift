@@ -108,7 +108,7 @@ package struct ServerMonitor: Sendable {
     }
 
     private mutating func recordMedium(of report: ServerReport, _ context: inout MasterContext) {
-        for disk in report.disks.map(\.disk) where context.isEnabled(.media) {
+        for disk in report.disks.map(\.disk) {
             let known = context.disk(disk)
             guard known?.isMediumFixed != true, known?.medium ?? .ssd != report.medium else {
                 continue
@@ -146,14 +146,14 @@ package struct ServerMonitor: Sendable {
     }
 
     /// Records that the sets of a report have been processed.
-    mutating func recordBody(of report: ServerReport, number: UInt64, mayProbe: Bool) {
+    mutating func recordBody(of report: ServerReport, number: UInt64) {
         table.update(report.server) { state in
             // The server may have restarted while the report was in the backlog.
             guard report.disks.allSatisfy({ state.incarnation(of: $0.disk) == $0.incarnation })
             else { return }
             state.fences = report.fences
             state.connections = report.connections
-            state.inventory.receive(sets: report.sets.count, inReport: number, mayProbe: mayProbe)
+            state.inventory.receive(sets: report.sets.count, inReport: number)
         }
     }
 
@@ -178,10 +178,7 @@ package struct ServerMonitor: Sendable {
         var isWanted = false
         if inventory.hasGap {
             isWanted = report > 0 && backlog.admitRefill()
-        } else if inventory.askedIn == 0,
-            context.metadata.restore.heldCount > 0 || !table.absent.isEmpty
-                || context.supports(.pagedReports, .server(server))
-        {
+        } else if inventory.askedIn == 0 {
             // A server does not notice that the same master was reelected, so the leader must ask.
             isWanted = report > 0
         } else if let hasUnreported {

@@ -17,8 +17,6 @@ struct Inventory: Sendable {
     private(set) var askedIn: UInt64 = 0
     private var pages = 0
     private var missingSince: Instant?
-    /// Whether the server has reported all its sets, by itself or on request.
-    private(set) var isComplete = false
     /// Whether the server has reported all its sets since the leader requested them.
     private(set) var isConfirmed = false
     /// Whether the leader dropped a page of a report, and has not yet requested all sets again.
@@ -27,15 +25,13 @@ struct Inventory: Sendable {
     private(set) var isStale = false
 
     /// Whether enough pages have arrived to treat an unreported set as missing from the server.
-    var isSettled: Bool { isComplete || pages >= Self.pageLimit }
+    var isSettled: Bool { isConfirmed || pages >= Self.pageLimit }
 
-    /// Counts one page of reported sets. `mayProbe` means that the server sends only its first page
-    /// until the leader replies.
-    mutating func receive(sets count: Int, inReport number: UInt64, mayProbe: Bool) {
+    /// Counts one page of reported sets. A server sends only its first page until the leader replies.
+    mutating func receive(sets count: Int, inReport number: UInt64) {
         pages += 1
         guard count < ServerReport.fullPage, !hasGap else { return }
         if askedIn > 0, number > askedIn { (isConfirmed, isStale) = (true, false) }
-        isComplete = isConfirmed || !isStale && !mayProbe
     }
 
     mutating func dropPage() {
@@ -223,7 +219,7 @@ struct ServerTable: Sendable {
             let isUp = states[index].isHeard(now)
             if isUp != states[index].isUp { changes.append((ids[index], isUp)) }
             states[index].isUp = isUp
-            if isUp, states[index].isRegistering || !states[index].inventory.isComplete {
+            if isUp, states[index].isRegistering || !states[index].inventory.isConfirmed {
                 isInventoried = false
             }
         }

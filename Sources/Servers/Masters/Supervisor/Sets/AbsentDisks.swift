@@ -15,7 +15,7 @@ enum AbsentDisks {
     static func nextList(_ servers: ServerMonitor, _ context: MasterContext) -> [DiskID]? {
         let restore = context.metadata.restore
         let isFirst = restore.adoption == .withoutMissing && context.metadata.unusedRestore != nil
-        guard isFirst || restore.hasAbsentDisks, context.isEnabled(.absentDisks) else { return nil }
+        guard isFirst || restore.hasAbsentDisks else { return nil }
         let listed = restore.absentDisks
         let next = (isFirst ? context.metadata.cluster.diskRecords.map(\.id) : listed).filter {
             disk in

@@ -17,9 +17,6 @@ package enum LossCheck {
         guard cluster.servers.disks.unheard.isEmpty, !cluster.servers.table.awaitsInventory else {
             return .retry
         }
-        for server in cluster.servers.up where context.isOlder(.server(server), than: .lostSets) {
-            return .refused(Refusal(.olderServer, server.rawValue))
-        }
         for set in sets {
             guard let state = cluster.sets.state(of: set, context) else { continue }
             let isAvailable = state.configuration.members.contains {

@@ -106,8 +106,7 @@ enum SetAdoption {
     }
 
     static func skipUsedRestore(_ cluster: LiveCluster, _ context: inout MasterContext) {
-        guard repeatsRestore(cluster, context), context.isEnabled(.repeatedRestores),
-            !context.proposals.isPending(.skipRestore)
+        guard repeatsRestore(cluster, context), !context.proposals.isPending(.skipRestore)
         else { return }
         context.submit(.skipRestore(context.metadata.restore.count), for: .skipRestore)
     }
@@ -118,7 +117,7 @@ enum SetAdoption {
         guard context.metadata.unusedRestore != nil, restore.heldCount > 0 else { return false }
         guard restore.awaitsOperator else { return unreportedDisk(servers, context) != nil }
         return context.metadata.cluster.diskRecords.contains {
-            !servers.inventory(of: $0.server).isComplete
+            !servers.inventory(of: $0.server).isConfirmed
         }
     }
 
