@@ -379,6 +379,33 @@ struct DiskStoreTests {
         #expect(cleaned > 0)
     }
 
+    @Test("A sync that fails during the start names its segment")
+    func failedSyncAtStart() {
+        var random = SeededRandom(seed: 11)
+        var run = StoreRun(TestDisk(), StoreRun.configuration(cleaning: 100))
+        var model = SetModel(set: SetID(rawValue: 1))
+        run.settle()
+        model.epoch = Epoch(rawValue: 1)
+        _ = try? run.store.adopt(model.start(model.epoch, keeping: 0))
+        for _ in 0..<60 {
+            _ = try? run.store.prepare(model.next(&random))
+            run.settle()
+        }
+        var named: Set<DiskFile> = []
+        for count in 1..<40 {
+            var disk = run.disk
+            disk.fail(after: count)
+            var again = StoreRun(disk)
+            again.settle()
+            guard case .sync(_, let file)? = again.disk.failed, case .segment = file else {
+                continue
+            }
+            #expect(again.failure == .disk(file, .system(errno: 5)))
+            named.insert(file)
+        }
+        #expect(named.count > 1)
+    }
+
     @Test(
         "where the newest checkpoint rots, the older one and the log give the same store",
         arguments: [Limits.cleaningPercent, 100])

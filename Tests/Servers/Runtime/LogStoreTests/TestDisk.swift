@@ -24,9 +24,14 @@ struct TestDisk {
     private(set) var refused = 0
     /// The operation with this number fails, counted from 1.
     var failsAt = 0
+    /// That operation.
+    private(set) var failed: DiskEffect?
     private var performed = 0
     /// Bytes that reads asked for.
     private(set) var bytesRead = 0
+
+    /// Lets a later operation fail, counted from 1.
+    mutating func fail(after count: Int) { failsAt = performed + count }
 
     var inventory: DiskInventory {
         DiskInventory(
@@ -36,7 +41,10 @@ struct TestDisk {
 
     mutating func perform(_ effect: DiskEffect) -> DiskResult {
         performed += 1
-        if performed == failsAt { return .failed(.system(errno: 5)) }
+        if performed == failsAt {
+            failed = effect
+            return .failed(.system(errno: 5))
+        }
         if refusesCheckpoints, case .write(_, .checkpoint, _, _, _) = effect {
             refused += 1
             return .failed(.noSpace)

@@ -29,7 +29,7 @@ package struct SegmentLog: Sendable {
         case createSuperblock
         /// Writes this copy of the superblock, and then the later ones.
         case writeSuperblock(copy: Int)
-        case syncSegment
+        case syncSegment(file: UInt32)
         case readStart(file: UInt32)
         /// Reads the last page of a segment whose size is not in the inventory.
         case readEnd(file: UInt32)

@@ -157,7 +157,7 @@ extension SegmentLog {
         phase = .syncing
         if unknown.isEmpty { return planReplay(now: .zero) }
         if isReadOnly { return unknown.flatMap { _ in synced() } }
-        return unknown.map { .disk(.sync(issue(.syncSegment), .segment($0))) }
+        return unknown.map { .disk(.sync(issue(.syncSegment(file: $0)), .segment($0))) }
     }
 
     mutating func recoveryStep(
@@ -166,8 +166,8 @@ extension SegmentLog {
         var bytes = Array(result.content)
         if case .failed = result, let reads = salvage(purpose) { return reads }
         switch purpose {
-        case .syncSegment:
-            if case .failed(let why) = result { return fail(.disk(.segment(0), why)) }
+        case .syncSegment(let file):
+            if case .failed(let why) = result { return fail(.disk(.segment(file), why)) }
             return synced()
         case .readStart(let file): return identify(file, bytes, now: now)
         case .readEnd(let file):
