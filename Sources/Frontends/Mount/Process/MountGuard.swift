@@ -25,8 +25,9 @@ package enum MountGuard {
         let words =
             ["martlet", "umount", "--guard", "\(owner)", device]
             + (record.map { ["--loss-record", $0.path] } ?? [])
-        guard let child = MountPoint.start("/proc/self/exe", words, input: memory.descriptor.number)
-        else { throw SystemCallError("starting the program") }
+        let child = try ChildProcess.start(
+            "/proc/self/exe", words,
+            redirecting: [.copy(memory.descriptor.number, as: STDIN_FILENO)])
         let end = BootClock.now() + Limits.requestTimeout
         while MountSocket.guard.connect(to: entry)?.socket.peer?.process != child {
             guard isRunning(child), BootClock.now() < end else {

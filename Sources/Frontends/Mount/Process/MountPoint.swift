@@ -266,8 +266,12 @@ package struct MountPoint: Hashable, Sendable {
         if umount2(path, way.flags) == 0 { return 0 }
         guard errno == EPERM, entry?.owner == geteuid() else { return errno }
         let words = ["fusermount3", way == .lazily ? "-uzq" : "-uq", "--", path]
-        guard let child = Self.start("fusermount3", words) else { return errno }
-        return Self.end(of: child) == 0 ? 0 : EBUSY
+        do {
+            let child = try ChildProcess.start("fusermount3", words)
+            return ChildProcess.wait(for: child) == 0 ? 0 : EBUSY
+        } catch {
+            return error.code
+        }
     }
 
     /// Unmounts in a thread of its own, and passes 0 or the errno to `completion`. That thread has
@@ -283,29 +287,6 @@ package struct MountPoint: Hashable, Sendable {
             result.update { $0 = code }
         }.detach()
         try NamedThread(starting: "unmounted") { completion(result.wait { $0 }) }.detach()
-    }
-
-    /// Starts a program and returns its pid. On failure, it sets errno and returns nil.
-    package static func start(_ program: String, _ words: [String], input: Int32? = nil) -> Int32? {
-        var pointers = words.map { strdup($0) } + [nil]
-        defer { for pointer in pointers { free(pointer) } }
-        var actions = posix_spawn_file_actions_t()
-        posix_spawn_file_actions_init(&actions)
-        defer { posix_spawn_file_actions_destroy(&actions) }
-        if let input { posix_spawn_file_actions_adddup2(&actions, input, STDIN_FILENO) }
-        var child: pid_t = 0
-        let result = posix_spawnp(&child, program, &actions, nil, &pointers, environ)
-        errno = result
-        return result == 0 ? child : nil
-    }
-    /// Waits for a child. Returns its exit code, or 128 plus the signal that ended it.
-    package static func end(of child: Int32, reaps: Bool = true) -> Int32 {
-        var facts = siginfo_t()
-        while waitid(P_PID, id_t(child), &facts, WEXITED | (reaps ? 0 : WNOWAIT)) < 0 {
-            if errno != EINTR { return -1 }
-        }
-        let status = facts._sifields._sigchld.si_status
-        return facts.si_code == CLD_EXITED ? status : 128 + status
     }
 
     /// Changes the mount's options, and keeps the flags that are not named. Returns 0 or the errno.

@@ -77,33 +77,17 @@ package struct MountLinks: Sendable {
         return all.compactMap { name, descriptor in descriptor.map { (name, $0.number) } }
     }
 
-    private func withWords<Result>(
-        _ arguments: [String], _ body: (UnsafePointer<UnsafeMutablePointer<CChar>?>) -> Result
-    ) -> Result {
+    private func words(_ arguments: [String]) -> [String] {
         let items =
             descriptors.map { "\($0.name)=\($0.number)" }
             + Role.allCases.filter(roles.contains).map(\.rawValue)
-        let words = ["martlet"] + arguments + ["--links", items.joined(separator: ",")]
-        let pointers = words.map { strdup($0) } + [nil]
-        defer { for pointer in pointers { free(pointer) } }
-        return pointers.withUnsafeBufferPointer { body($0.baseAddress!) }
+        return ["martlet"] + arguments + ["--links", items.joined(separator: ",")]
     }
 
     /// Starts a child process with these links. Returns its pid.
     func spawn(_ program: String, _ arguments: [String]) throws(SystemCallError) -> pid_t {
-        var actions = posix_spawn_file_actions_t()
-        posix_spawn_file_actions_init(&actions)
-        defer { posix_spawn_file_actions_destroy(&actions) }
-        // This clears FD_CLOEXEC in the child.
-        for (_, number) in descriptors {
-            posix_spawn_file_actions_adddup2(&actions, number, number)
-        }
-        var child: pid_t = 0
-        let result = withWords(arguments) {
-            posix_spawn(&child, program, &actions, nil, $0, environ)
-        }
-        guard result == 0 else { throw SystemCallError("starting the program", code: result) }
-        return child
+        try ChildProcess.start(
+            program, words(arguments), redirecting: descriptors.map { .copy($1, as: $1) })
     }
 
     /// Replaces the program of this process. Returns only after a failure.
@@ -111,7 +95,7 @@ package struct MountLinks: Sendable {
         ProcessLog.writer?.drain()
         for (_, number) in descriptors { _ = fcntl(number, F_SETFD, 0) }
         defer { for (_, number) in descriptors { _ = fcntl(number, F_SETFD, FD_CLOEXEC) } }
-        return withWords(arguments) { words in
+        return ChildProcess.withArgumentVector(words(arguments)) { words in
             execve(program, words, environ)
             return SystemCallError("starting the program")
         }

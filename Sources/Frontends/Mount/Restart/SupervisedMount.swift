@@ -122,8 +122,8 @@ package final class SupervisedMount: Sendable {
             deadStatus = ThreadState(of: process)?.exitStatus
         }
         if let deadStatus { observed.update { $0.status = deadStatus } }
-        _ = MountPoint.end(of: process, reaps: false)
-        observed.update { $0.status = MountPoint.end(of: process) }
+        _ = ChildProcess.wait(for: process, reaps: false)
+        observed.update { $0.status = ChildProcess.wait(for: process) }
     }
 
     private func apply(_ message: MountMessage, _ didServe: (MountService) -> Void) {

@@ -159,11 +159,11 @@ func spawn(_ arguments: [String], output: String, inNewSession: Bool = true) thr
     -> ProcessIdentity
 {
     let what = "starting martlet with the log file \(output)"
-    let pid = try spawn(arguments, inNewSession: inNewSession, what) { actions in
-        posix_spawn_file_actions_addopen(
-            &actions, 1, output, O_WRONLY | O_CREAT | O_APPEND, logMode)
-        posix_spawn_file_actions_adddup2(&actions, 1, 2)
-    }
+    let log = ChildProcess.Redirection.open(
+        output, flags: O_WRONLY | O_CREAT | O_APPEND, mode: logMode, as: STDOUT_FILENO)
+    let pid = try spawn(
+        arguments, redirecting: [log, .copy(STDOUT_FILENO, as: STDERR_FILENO)],
+        inNewSession: inNewSession, what)
     guard let process = ProcessIdentity(running: pid) else {
         throw MartletError(
             .failed, "martlet \(arguments.joined(separator: " ")) exited immediately")
@@ -171,41 +171,20 @@ func spawn(_ arguments: [String], output: String, inNewSession: Bool = true) thr
     return process
 }
 
-/// Starts this program again, detached; `connect` says where standard output and error go.
+/// Starts another process of this program, which reads its standard input from /dev/null.
 func spawn(
-    _ arguments: [String], inNewSession: Bool = true, _ what: String = "starting martlet",
-    _ connect: (inout posix_spawn_file_actions_t) -> Void
+    _ arguments: [String], redirecting output: [ChildProcess.Redirection], inNewSession: Bool,
+    _ what: String = "starting martlet"
 ) throws(MartletError) -> pid_t {
     keepFilesFromChildren()
-    var actions = posix_spawn_file_actions_t()
-    posix_spawn_file_actions_init(&actions)
-    defer { posix_spawn_file_actions_destroy(&actions) }
-    posix_spawn_file_actions_addopen(&actions, 0, "/dev/null", O_RDONLY, 0)
-    connect(&actions)
-    var attributes = posix_spawnattr_t()
-    posix_spawnattr_init(&attributes)
-    defer { posix_spawnattr_destroy(&attributes) }
-    var none = sigset_t()
-    sigemptyset(&none)
-    posix_spawnattr_setsigmask(&attributes, &none)
-    var all = sigset_t()
-    sigfillset(&all)
-    posix_spawnattr_setsigdefault(&attributes, &all)
-    let flags = POSIX_SPAWN_SETSIGMASK | POSIX_SPAWN_SETSIGDEF
-    posix_spawnattr_setflags(&attributes, Int16(flags) | (inNewSession ? spawnInNewSession : 0))
-    let words = ["martlet"] + arguments
-    var pointers: [UnsafeMutablePointer<CChar>?] =
-        words.map { word in
-            // Names are bytes.
-            (word.pathBytes + [0]).withUnsafeBufferPointer { bytes in
-                bytes.withMemoryRebound(to: CChar.self) { strdup($0.baseAddress!) }
-            }
-        } + [nil]
-    defer { for pointer in pointers { free(pointer) } }
-    var pid: pid_t = 0
-    let result = posix_spawn(&pid, ownProgram(), &actions, &attributes, &pointers, environ)
-    guard result == 0 else { throw MartletError(errno: result, what) }
-    return pid
+    do {
+        return try ChildProcess.start(
+            ownProgram(), ["martlet"] + arguments,
+            redirecting: [.open("/dev/null", flags: O_RDONLY, as: STDIN_FILENO)] + output,
+            resettingSignals: true, inNewSession: inNewSession)
+    } catch {
+        throw MartletError(errno: error.code, what)
+    }
 }
 
 /// A daemon must not hold a pipe or lock of whoever called us.
@@ -217,6 +196,3 @@ private func keepFilesFromChildren() {
         _ = fcntl(number, F_SETFD, FD_CLOEXEC)
     }
 }
-
-/// POSIX_SPAWN_SETSID, which the C library hides behind _GNU_SOURCE.
-private let spawnInNewSession: Int16 = 0x80

@@ -61,9 +61,10 @@ struct LocalMounts {
     /// Waits until a mount has stored its writes. Returns false if it reports a loss.
     func sync(_ entry: MountEntry, until end: Instant) throws(MartletError) -> Bool {
         // Only a parent can enforce a deadline on a call that waits for the cell.
-        let child = try spawn(["sync", entry.path], inNewSession: false) { actions in
-            posix_spawn_file_actions_addopen(&actions, 2, "/dev/null", O_WRONLY, 0)
-        }
+        let child = try spawn(
+            ["sync", entry.path],
+            redirecting: [.open("/dev/null", flags: O_WRONLY, as: STDERR_FILENO)],
+            inNewSession: false)
         while ProcessIdentity(running: child) != nil {
             // Without masters, even a mount that has nothing to store cannot answer.
             if MountGuard.isClean(entry) {
@@ -81,6 +82,6 @@ struct LocalMounts {
             }
             BootClock.sleep(.milliseconds(20))
         }
-        return MountPoint.end(of: child) != ExitStatus.failed.rawValue
+        return ChildProcess.wait(for: child) != ExitStatus.failed.rawValue
     }
 }

@@ -276,7 +276,7 @@ struct MountCommand: ParsableCommand {
         }
         let isLate = process.isAlive
         if isLate { kill(process.pid, SIGKILL) }
-        let status = ExitStatus(rawValue: MountPoint.end(of: process.pid)) ?? .failed
+        let status = ExitStatus(rawValue: ChildProcess.wait(for: process.pid)) ?? .failed
         var failure =
             isLate
             ? MartletError(.timedOut, "\(point.path) is not mounted: \(said.reason)")

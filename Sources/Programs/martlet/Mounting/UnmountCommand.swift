@@ -127,8 +127,11 @@ struct Unmount: ParsableCommand {
     private static func run(_ words: [String], _ wait: Wait, until isDone: () -> Bool = { false })
         throws(MartletError) -> Int32
     {
-        guard let child = MountPoint.start("/proc/self/exe", ["martlet"] + words) else {
-            throw MartletError(errno: errno, "starting martlet")
+        let child: pid_t
+        do {
+            child = try ChildProcess.start("/proc/self/exe", ["martlet"] + words)
+        } catch {
+            throw MartletError(errno: error.code, "starting martlet")
         }
         var facts = siginfo_t()
         while waitid(P_PID, id_t(child), &facts, WEXITED | WNOHANG | WNOWAIT) == 0,
@@ -138,7 +141,7 @@ struct Unmount: ParsableCommand {
             try wait.check()
             usleep(2_000)
         }
-        return MountPoint.end(of: child)
+        return ChildProcess.wait(for: child)
     }
 
     /// Waiting for the cell, with a word on it and an end.
