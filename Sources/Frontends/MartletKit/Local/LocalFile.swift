@@ -274,6 +274,8 @@ extension [UInt8] {
     }
     /// The last component. Final slashes are ignored.
     package var lastPart: [UInt8] { split(separator: UInt8(ascii: "/")).last.map(Array.init) ?? [] }
+    /// The path stands for the content of a directory, as with cp(1).
+    var endsInDot: Bool { lastPart == [UInt8(ascii: ".")] }
 
     /// A path, or the content of a file.
     package var text: String { String(path: self) }

@@ -52,11 +52,9 @@ package struct RemotePath: Sendable {
     }
 
     package var name: [UInt8] { names.last ?? [] }
-    /// The path stands for the content of a directory, as with cp(1).
-    var endsInDot: Bool { given.lastPart == [UInt8(ascii: ".")] }
     /// Refuses to remove or to rename a directory through its entry ".", as POSIX does.
     package func requireOwnName() throws(MartletError) {
-        guard endsInDot else { return }
+        guard given.endsInDot else { return }
         throw MartletError(
             .usage, "\(text): cannot remove or move '.'; name the directory", errno: EINVAL)
     }

@@ -59,7 +59,8 @@ final class Download {
     }
 
     func run(_ sources: [RemotePath], to target: DownloadTarget) throws(MartletError) {
-        try TargetRules.requireDistinct(sources.map { ($0.text, $0.endsInDot ? [] : $0.name) })
+        try TargetRules.requireDistinct(
+            sources.map { ($0.text, $0.given.endsInDot ? [] : $0.name) })
         let directory = target.isInto ? try resolve(target.path, for: .directory).path : nil
         let workers = try ThreadGroup(upTo: options.jobs) { [downloader, queue, options] in
             while let jobs = queue.take(atMost: options.batchLength, isSmall: \.isSmall) {
@@ -137,7 +138,8 @@ final class Download {
             attributes: found, remote: source.text, local: LocalPath(target.path), isTop: true)
         var stream = target.stream
         if let directory {
-            let isContent = source.names.isEmpty || source.endsInDot && found.kind == .directory
+            let isContent =
+                source.names.isEmpty || source.given.endsInDot && found.kind == .directory
             job.local = isContent ? directory : directory.appending(source.name)
         } else if stream == nil {
             let (path, kind) = try resolve(target.path, for: found.kind)

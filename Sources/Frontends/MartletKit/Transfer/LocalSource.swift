@@ -37,8 +37,6 @@ package struct LocalSource: Sendable {
 
     /// For messages.
     var name: String { path.bytes == LocalStream.dash ? "standard input" : path.text }
-    /// The path stands for the content of a directory, as with cp(1).
-    var endsInDot: Bool { path.bytes.lastPart == [0x2E] }
 
     /// The name of the copy in a target directory: the given name, even that of a symbolic link.
     func nameInDirectory() throws(MartletError) -> [UInt8] {

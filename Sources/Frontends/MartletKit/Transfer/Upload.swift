@@ -121,7 +121,7 @@ final class Upload {
         let directory: Attributes
         if let current, current.kind == .directory {
             directory = current
-            if kind == S_IFDIR, !isInto || source.endsInDot {
+            if kind == S_IFDIR, !isInto || source.path.bytes.endsInDot {
                 place = RemotePlace(parent: current.inode, name: [], existing: current)
             } else {
                 place = try target.appending(try source.nameInDirectory())

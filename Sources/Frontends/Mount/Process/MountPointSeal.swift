@@ -10,10 +10,6 @@ package import Platform
 
 package struct MountPointSeal {
     private static let marker = "trusted.martlet.sealed"
-    /// FS_IOC_GETFLAGS, FS_IOC_SETFLAGS and FS_IMMUTABLE_FL of linux/fs.h.
-    private static let getFlags: UInt = 0x8008_6601
-    private static let setFlags: UInt = 0x4008_6602
-    private static let immutable: Int32 = 0x10
 
     /// It stays valid under a mount.
     private let directory: Descriptor
@@ -28,25 +24,21 @@ package struct MountPointSeal {
 
     package func set() throws(SystemCallError) {
         let flags = try flags()
-        guard flags & Self.immutable == 0 else { return }
+        guard flags & ChattrFlags.immutable == 0 else { return }
         try check(fsetxattr(directory.number, Self.marker, "", 0, 0))
-        try write(flags | Self.immutable)
+        try check(ChattrFlags.set(directory.number, flags | ChattrFlags.immutable))
     }
 
     func remove() throws(SystemCallError) {
         guard fgetxattr(directory.number, Self.marker, nil, 0) >= 0 else { return }
-        try write(try flags() & ~Self.immutable)
+        try check(ChattrFlags.set(directory.number, try flags() & ~ChattrFlags.immutable))
         try check(fremovexattr(directory.number, Self.marker))
     }
 
     private func flags() throws(SystemCallError) -> Int32 {
         var flags: Int32 = 0
-        try check(ioctl(directory.number, Self.getFlags, &flags))
+        try check(ChattrFlags.get(directory.number, &flags))
         return flags
-    }
-    private func write(_ flags: Int32) throws(SystemCallError) {
-        var flags = flags
-        try check(ioctl(directory.number, Self.setFlags, &flags))
     }
     private func check(_ result: Int32) throws(SystemCallError) {
         defer { withExtendedLifetime(directory) {} }

@@ -256,11 +256,9 @@ final class OwnedDescriptor: Sendable {
     /// the file system would copy what is written again: btrfs has a flag for it, which files take
     /// from their folder. Others refuse it; there a write may find no space (SegmentLogSpace).
     func keepSpace() {
-        // FS_IOC_GETFLAGS, FS_IOC_SETFLAGS and FS_NOCOW_FL of linux/fs.h.
         var flags: Int32 = 0
-        guard ioctl(number, 0x8008_6601, &flags) == 0 else { return }
-        flags |= 0x80_0000
-        _ = ioctl(number, 0x4008_6602, &flags)
+        guard ChattrFlags.get(number, &flags) == 0 else { return }
+        _ = ChattrFlags.set(number, flags | ChattrFlags.noCopyOnWrite)
     }
     /// Makes the names in a folder durable.
     func sync(_ path: String) throws(StorageError) {
