@@ -8,10 +8,6 @@ extension UInt8 {
     var isLowercase: Bool { self &- 0x61 < 26 }
     var isUppercase: Bool { self &- 0x41 < 26 }
     var isBlank: Bool { self == 0x20 || self == 0x09 }
-    var hexValue: UInt8? {
-        if isDigit { return self - 0x30 }
-        return (self | 0x20) &- 0x61 < 6 ? (self | 0x20) - 0x57 : nil
-    }
 }
 
 extension String {
@@ -51,22 +47,6 @@ extension ArraySlice<UInt8> {
         return (self[..<index], self[(index + 1)...])
     }
 
-    /// Returns nil for an incomplete escape. In a query, `+` stands for a space.
-    func percentDecoded(isQuery: Bool = false) -> [UInt8]? {
-        var bytes: [UInt8] = []
-        bytes.reserveCapacity(count)
-        var rest = self
-        while let byte = rest.popFirst() {
-            if byte == UInt8(ascii: "%") {
-                guard let high = rest.popFirst()?.hexValue, let low = rest.popFirst()?.hexValue
-                else { return nil }
-                bytes.append(high << 4 | low)
-            } else {
-                bytes.append(isQuery && byte == UInt8(ascii: "+") ? 0x20 : byte)
-            }
-        }
-        return bytes
-    }
 }
 
 extension [UInt8] {

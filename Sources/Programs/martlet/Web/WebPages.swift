@@ -77,7 +77,8 @@ final class WebPages: Sendable {
         guard let query = WebQuery(rawValue: String(name)) else { return reply(.notFound) }
         var subject = ""
         if query.takesSubject {
-            let text = request.target.dropFirst(request.path.count + 1).decoded
+            let encoded = ArraySlice(request.target.dropFirst(request.path.count + 1).utf8)
+            let text = encoded.percentDecoded().flatMap { String(validating: $0, as: UTF8.self) }
             guard let text, !text.isEmpty, !text.hasPrefix("-"), !text.contains("\0")
             else {
                 return reply(WebReply(status: 400, "the request needs a valid path or server name"))
@@ -106,24 +107,5 @@ final class WebPages: Sendable {
             }
         }
         return WebReply(status: 504, "the query exceeded the time or size limit")
-    }
-}
-
-extension Substring {
-    /// The percent-decoded text; nil for a truncated escape or invalid UTF-8.
-    fileprivate var decoded: String? {
-        var bytes: [UInt8] = []
-        var rest = Array(utf8)[...]
-        while let byte = rest.popFirst() {
-            guard byte == UInt8(ascii: "%") else {
-                bytes.append(byte)
-                continue
-            }
-            let digits = String(decoding: rest.prefix(2), as: UTF8.self)
-            guard digits.utf8.count == 2, let value = UInt8(digits, radix: 16) else { return nil }
-            bytes.append(value)
-            rest = rest.dropFirst(2)
-        }
-        return String(validating: bytes, as: UTF8.self)
     }
 }

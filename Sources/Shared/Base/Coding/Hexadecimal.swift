@@ -1,6 +1,14 @@
-// Bytes as hexadecimal text.
+// Bytes as hexadecimal text, and the percent escapes of URLs.
 
 private let digits = Array("0123456789abcdef".utf8)
+
+extension UInt8 {
+    /// The value of an ASCII hexadecimal digit in either case.
+    package var hexValue: UInt8? {
+        if self &- 0x30 < 10 { return self - 0x30 }
+        return (self | 0x20) &- 0x61 < 6 ? (self | 0x20) - 0x57 : nil
+    }
+}
 
 extension Sequence<UInt8> {
     /// Two lower-case digits for each byte.
@@ -26,15 +34,28 @@ extension [UInt8] {
         reserveCapacity(text.count / 2)
         var high: UInt8?
         for character in text {
-            let value: UInt8
-            switch character {
-            case UInt8(ascii: "0")...UInt8(ascii: "9"): value = character - UInt8(ascii: "0")
-            case UInt8(ascii: "a")...UInt8(ascii: "f"): value = character - UInt8(ascii: "a") + 10
-            case UInt8(ascii: "A")...UInt8(ascii: "F"): value = character - UInt8(ascii: "A") + 10
-            default: return nil
-            }
+            guard let value = character.hexValue else { return nil }
             if let first = high.take() { append(first << 4 | value) } else { high = value }
         }
         guard high == nil else { return nil }
+    }
+}
+
+extension ArraySlice<UInt8> {
+    /// Returns nil for an incomplete escape. In a query, `+` stands for a space.
+    package func percentDecoded(isQuery: Bool = false) -> [UInt8]? {
+        var bytes: [UInt8] = []
+        bytes.reserveCapacity(count)
+        var rest = self
+        while let byte = rest.popFirst() {
+            if byte == UInt8(ascii: "%") {
+                guard let high = rest.popFirst()?.hexValue, let low = rest.popFirst()?.hexValue
+                else { return nil }
+                bytes.append(high << 4 | low)
+            } else {
+                bytes.append(isQuery && byte == UInt8(ascii: "+") ? 0x20 : byte)
+            }
+        }
+        return bytes
     }
 }
