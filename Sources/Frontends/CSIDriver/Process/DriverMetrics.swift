@@ -38,9 +38,9 @@ package struct Sample: Sendable {
 
 package final class DriverMetrics: Sendable {
     private struct Calls {
-        var byCode: [String: Int] = [:]
+        var byCode: [String: UInt64] = [:]
         /// The calls within each bound.
-        var within = [Int](repeating: 0, count: DriverMetrics.bounds.count)
+        var within = [UInt64](repeating: 0, count: DriverMetrics.bounds.count)
         var seconds = 0.0
     }
     private static let bounds = [0.01, 0.03, 0.1, 0.3, 1, 3, 10, 30, 100]
@@ -64,30 +64,28 @@ package final class DriverMetrics: Sendable {
 
     package func text(with samples: [Sample]) -> String {
         let (total, seconds) = ("martlet_csi_calls_total", "martlet_csi_call_seconds")
-        var counts = Self.header(total, "counter", "CSI calls, by method and status code.")
-        var times = Self.header(seconds, "histogram", "Duration of CSI calls, by method.")
-        for (method, calls) in calls.withLock({ $0 }).sorted(by: { $0.key < $1.key }) {
-            let label = "method=\"\(method)\""
+        let methods = calls.withLock { $0 }.sorted { $0.key < $1.key }
+        var output = PrometheusText()
+        output.begin(total, .counter, help: "CSI calls, by method and status code.")
+        for (method, calls) in methods {
             for (code, count) in calls.byCode.sorted(by: <) {
-                counts += "\(total){\(label),code=\"\(code)\"} \(count)\n"
+                let labels = [MeasureLabel("method", method), MeasureLabel("code", code)]
+                output.sample(total, labels, "\(count)")
             }
-            for (bound, count) in zip(Self.bounds, calls.within) {
-                times += "\(seconds)_bucket{\(label),le=\"\(bound)\"} \(count)\n"
-            }
-            let count = calls.byCode.values.reduce(0, +)
-            times += "\(seconds)_bucket{\(label),le=\"+Inf\"} \(count)\n"
-            times += "\(seconds)_sum{\(label)} \(calls.seconds)\n"
-            times += "\(seconds)_count{\(label)} \(count)\n"
         }
-        let others = samples.map { sample in
+        output.begin(seconds, .histogram, help: "Duration of CSI calls, by method.")
+        for (method, calls) in methods {
+            output.histogram(
+                seconds, [MeasureLabel("method", method)],
+                buckets: zip(Self.bounds, calls.within).map { ("\($0)", $1) },
+                sum: "\(calls.seconds)", count: calls.byCode.values.reduce(0, +))
+        }
+        for sample in samples {
             let name = sample.name.rawValue
-            let type = name.hasSuffix("_total") ? "counter" : "gauge"
-            return Self.header(name, type, sample.name.help) + "\(name) \(sample.value)\n"
+            output.begin(name, name.hasSuffix("_total") ? .counter : .gauge, help: sample.name.help)
+            output.sample(name, [], "\(sample.value)")
         }
-        return counts + times + others.joined() + Measures(Measure.ofProcess).text
+        return output.text + Measures(Measure.ofProcess).text
     }
 
-    private static func header(_ name: String, _ type: String, _ help: String) -> String {
-        "# HELP \(name) \(help)\n# TYPE \(name) \(type)\n"
-    }
 }

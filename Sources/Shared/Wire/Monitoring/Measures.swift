@@ -102,10 +102,7 @@ package enum MeasureName: String, Hashable, Sendable, CaseIterable {
     case memory = "process_resident_memory_bytes"
     case startTime = "process_start_time_seconds"
 
-    enum Kind: String {
-        case counter, gauge, histogram
-    }
-    var kind: Kind {
+    var kind: PrometheusText.Kind {
         switch self {
         case .requests, .diskSyncs, .calls, .s3Requests: .histogram
         default: rawValue.hasSuffix("_total") ? .counter : .gauge
@@ -340,36 +337,34 @@ package struct Measures: Message, Listed {
             if groups[measure.name] == nil { order.append(measure.name) }
             groups[measure.name, default: []].append(measure)
         }
-        var text = ""
+        var output = PrometheusText()
         for name in order {
             guard let known = MeasureName(rawValue: name), known != .clientRequests,
                 known != .clientBytes
             else { continue }
-            text += "# HELP \(name) \(known.help)\n# TYPE \(name) \(known.kind)\n"
-            for measure in groups[name] ?? [] { measure.write(known, to: &text) }
+            output.begin(name, known.kind, help: known.help)
+            for measure in groups[name] ?? [] { measure.write(known, to: &output) }
         }
-        return text
+        return output.text
     }
 }
 
 extension Measure {
-    fileprivate func write(_ known: MeasureName, to text: inout String) {
+    fileprivate func write(_ known: MeasureName, to output: inout PrometheusText) {
         guard known.kind == .histogram else {
             let value = values.first ?? 0
             let isTime = name.contains("_seconds")
-            text += "\(name)\(labelled()) \(isTime ? Self.seconds(value) : "\(value)")\n"
-            return
+            return output.sample(name, labels, isTime ? Self.seconds(value) : "\(value)")
         }
         guard let times = Distribution(values) else { return }
         var below: UInt64 = 0
-        for (index, bound) in Distribution.allBounds.enumerated() {
-            below += values[index]
-            let limit = Self.seconds(UInt64(bound.nanoseconds))
-            text += "\(name)_bucket\(labelled("le", limit)) \(below)\n"
+        let buckets = zip(Distribution.allBounds, values).map { bound, count in
+            below += count
+            return (Self.seconds(UInt64(bound.nanoseconds)), below)
         }
-        text += "\(name)_bucket\(labelled("le", "+Inf")) \(times.count)\n"
-        text += "\(name)_sum\(labelled()) \(Self.seconds(values[values.count - 1]))\n"
-        text += "\(name)_count\(labelled()) \(times.count)\n"
+        output.histogram(
+            name, labels, buckets: buckets, sum: Self.seconds(values[values.count - 1]),
+            count: times.count)
     }
 
     /// All digits, without zeros at the end.
@@ -381,26 +376,4 @@ extension Measure {
             + digits.prefix(digits.count - digits.reversed().prefix { $0 == "0" }.count)
     }
 
-    private func labelled(_ name: String? = nil, _ value: String = "") -> String {
-        let all = labels + (name.map { [MeasureLabel($0, value)] } ?? [])
-        guard !all.isEmpty else { return "" }
-        return "{" + all.map { "\($0.name)=\"\($0.value.escaped)\"" }.joined(separator: ",") + "}"
-    }
-}
-
-extension String {
-    /// As the value of a label.
-    fileprivate var escaped: String {
-        let special = [UInt8(ascii: "\\"), UInt8(ascii: "\""), UInt8(ascii: "\n")]
-        guard utf8.contains(where: special.contains) else { return self }
-        // A quote and a combining accent would be one `Character`.
-        return unicodeScalars.reduce(into: "") { text, scalar in
-            switch scalar {
-            case "\\": text += "\\\\"
-            case "\"": text += "\\\""
-            case "\n": text += "\\n"
-            default: text.unicodeScalars.append(scalar)
-            }
-        }
-    }
 }
