@@ -1,6 +1,8 @@
 // Text as bytes. Keys and signed text never pass through `Character`, because `String` equates
 // canonically equivalent texts and joins a delimiter with a following accent.
 
+import FoundationEssentials
+
 extension UInt8 {
     package static let slash = UInt8(ascii: "/")
 
@@ -51,8 +53,6 @@ extension ArraySlice<UInt8> {
 
 extension [UInt8] {
     private static let upperDigits = Array("0123456789ABCDEF".utf8)
-    private static let base64Digits = Array(
-        "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/".utf8)
 
     package var isUTF8: Bool {
         allSatisfy { $0 < 0x80 } || String(validating: self, as: UTF8.self) != nil
@@ -73,31 +73,13 @@ extension [UInt8] {
         return bytes
     }
 
-    package var base64: String {
-        var text: [UInt8] = []
-        for start in stride(from: 0, to: count, by: 3) {
-            let group = self[start..<Swift.min(start + 3, count)]
-            let bits = group.reduce(0) { $0 << 8 | Int($1) } << (8 * (3 - group.count))
-            for place in 0..<4 {
-                let digit = Self.base64Digits[bits >> (18 - 6 * place) & 63]
-                text.append(place <= group.count ? digit : UInt8(ascii: "="))
-            }
-        }
-        return String(utf8: text)
-    }
+    package var base64: String { Data(self).base64EncodedString() }
 
-    /// Accepts only the padded standard form.
+    /// Accepts only the canonical form. `Data` alone would also accept excess padding.
     package init?(base64 text: String) {
-        self = []
-        var (bits, width) = (0, 0)
-        for digit in text.utf8.prefix(while: { $0 != UInt8(ascii: "=") }) {
-            guard let value = Self.base64Digits.firstIndex(of: digit) else { return nil }
-            (bits, width) = ((bits << 6 | value) & 0xFFFF, width + 6)
-            if width >= 8 {
-                width -= 8
-                append(UInt8(truncatingIfNeeded: bits >> width))
-            }
+        guard let data = Data(base64Encoded: text), data.base64EncodedString() == text else {
+            return nil
         }
-        guard base64 == text else { return nil }
+        self.init(data)
     }
 }
