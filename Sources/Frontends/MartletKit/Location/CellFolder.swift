@@ -7,6 +7,7 @@
 
 package import Base
 package import ClientSessions
+import FoundationEssentials
 import Glibc
 import Transport
 import Wire
@@ -30,7 +31,7 @@ package struct Member: Sendable {
 }
 
 /// The mount that `up` keeps.
-package struct MountRecord: Sendable {
+package struct MountRecord: Decodable, Sendable {
     package var path: String
     package var options: [String]
 
@@ -86,36 +87,6 @@ package struct CellDescription: Sendable {
         ])
     }
 
-    /// Reads what `json` wrote; nil if anything is missing.
-    package init?(_ json: JSON) {
-        func members(_ name: String) -> [Member]? {
-            guard let items = json[name]?.items else { return nil }
-            let members = items.compactMap { item -> Member? in
-                guard let id = item["id"]?.number, let name = item["name"]?.text,
-                    let address = item["address"]?.text
-                else { return nil }
-                return Member(
-                    id: Int(id), name: name, address: address,
-                    hasJoined: item["joined"]?.flag ?? false)
-            }
-            return members.count == items.count ? members : nil
-        }
-        guard let cell = json["cell"]?.text.flatMap({ CellID(hexadecimal: $0) }),
-            let goal = json["goal"]?.number, let masters = members("masters"),
-            let chunkServers = members("chunkservers")
-        else { return nil }
-        self.init(
-            cell: cell, goal: Int(goal), segmentSize: json["segment_size"]?.number.map { Int($0) },
-            disks: Int(json["disks"]?.number ?? 1),
-            capacity: json["capacity"]?.number.map { Int($0) }, masters: masters,
-            chunkServers: chunkServers,
-            mount: json["mount"]?["path"]?.text.map { path in
-                let options = json["mount"]?["options"]?.items ?? []
-                return MountRecord(path: path, options: options.compactMap(\.text))
-            },
-            s3Port: json["s3_port"]?.number.flatMap { UInt16(exactly: $0) }.map { Int($0) })
-    }
-
     package init(
         cell: CellID, goal: Int, segmentSize: Int?, disks: Int, capacity: Int?,
         masters: [Member], chunkServers: [Member], mount: MountRecord?, s3Port: Int?
@@ -130,6 +101,31 @@ package struct CellDescription: Sendable {
         self.mount = mount
         self.s3Port = s3Port
     }
+}
+
+/// The fields of cell.json. The optional ones are null, or missing in files of earlier releases.
+private struct StoredDescription: Decodable {
+    struct Version: Decodable { let format: Int64 }
+    struct Process: Decodable {
+        let id: Int
+        let name: String
+        let address: String
+        let joined: Bool?
+
+        var member: Member {
+            Member(id: id, name: name, address: address, hasJoined: joined ?? false)
+        }
+    }
+
+    let cell: String
+    let goal: Int
+    let segmentSize: Int?
+    let disks: Int?
+    let capacity: Int?
+    let masters: [Process]
+    let chunkservers: [Process]
+    let mount: MountRecord?
+    let s3Port: Int?
 }
 
 /// The folder of a cell.
@@ -161,22 +157,40 @@ package struct CellFolder: Sendable {
             )
         }
         let text = try TextFile(reading: descriptionPath, bound: 1 << 20).text
-        guard let json = JSON(text.pathBytes) else {
-            throw MartletError(.failed, "\(descriptionPath) is damaged: not JSON")
-        }
-        guard let format = json["format"]?.number else {
-            throw MartletError(.failed, "\(descriptionPath) is damaged: it has no format version")
-        }
+        let format = try decode(StoredDescription.Version.self, from: text).format
         guard format == CellDescription.format else {
             throw MartletError(
                 .refusedAsUnsafe,
                 "\(path) has format \(format); this release reads only format "
                     + "\(CellDescription.format). Use the release that created the cell")
         }
-        guard let description = CellDescription(json) else {
-            throw MartletError(.failed, "\(descriptionPath) is damaged: a field is missing")
+        let stored = try decode(StoredDescription.self, from: text)
+        guard let cell = CellID(hexadecimal: stored.cell) else {
+            throw MartletError(.failed, "\(descriptionPath) is damaged: 'cell' is not a cell ID")
         }
-        return description
+        return CellDescription(
+            cell: cell, goal: stored.goal, segmentSize: stored.segmentSize,
+            disks: stored.disks ?? 1,
+            capacity: stored.capacity, masters: stored.masters.map(\.member),
+            chunkServers: stored.chunkservers.map(\.member), mount: stored.mount,
+            s3Port: stored.s3Port.flatMap { UInt16(exactly: $0) }.map { Int($0) })
+    }
+
+    private func decode<Value: Decodable>(_: Value.Type, from text: String) throws(MartletError)
+        -> Value
+    {
+        let decoder = JSONDecoder()
+        decoder.keyDecodingStrategy = .convertFromSnakeCase
+        do {
+            return try decoder.decode(Value.self, from: Data(text.utf8))
+        } catch DecodingError.keyNotFound(let key, _) {
+            throw MartletError(
+                .failed, "\(descriptionPath) is damaged: it has no '\(key.stringValue)'")
+        } catch DecodingError.typeMismatch, DecodingError.valueNotFound {
+            throw MartletError(.failed, "\(descriptionPath) is damaged: a value has the wrong type")
+        } catch {
+            throw MartletError(.failed, "\(descriptionPath) is damaged: not JSON")
+        }
     }
 
     package func write(_ description: CellDescription) throws(MartletError) {

@@ -44,9 +44,7 @@ package struct BucketPolicy: Sendable {
         guard document.count <= S3Limits.policy else {
             throw Self.malformed("it is limited to 20 KiB")
         }
-        guard document.isUTF8, let root = JSON(document) else {
-            throw Self.malformed("it is not JSON")
-        }
+        let root = try JSON(policy: document, malformed: Self.malformed)
         try Self.allow(["Version", "Id", "Statement"], in: root)
         guard
             ["2012-10-17", "2008-10-17"].contains((root["Version"] ?? .string("2008-10-17")).text),
@@ -133,7 +131,7 @@ package struct BucketPolicy: Sendable {
     }
 
     private static func allow(_ names: [String], in value: JSON) throws(S3Error) {
-        guard case .object(let fields) = value, Set(fields.map(\.0)).count == fields.count else {
+        guard case .object(let fields) = value else {
             throw malformed("an object with distinct names is expected")
         }
         if let other = fields.first(where: { !names.contains($0.0) }) {

@@ -17,9 +17,11 @@ struct PostPolicy {
 
     init(base64 text: String) throws(S3Error) {
         // Some encoders break their lines.
-        guard let bytes = [UInt8](base64: String(utf8: text.utf8.filter { $0 > 0x20 })),
-            bytes.isUTF8, let root = JSON(bytes), case .object(let fields) = root
-        else { throw Self.malformed("it must be a JSON object in Base64") }
+        let encoded = String(utf8: text.utf8.filter { $0 > 0x20 })
+        let unreadable = Self.malformed("it must be a JSON object in Base64")
+        guard let bytes = [UInt8](base64: encoded) else { throw unreadable }
+        let root = try JSON(policy: Self.withoutDollarEscapes(bytes)) { _ in unreadable }
+        guard case .object(let fields) = root else { throw unreadable }
         guard fields.count == 2, let list = root["conditions"]?.items,
             let expiration = root["expiration"]?.text.flatMap(Timestamp.init(date:))
         else {
@@ -27,6 +29,11 @@ struct PostPolicy {
         }
         self.expiration = expiration
         for condition in list { try add(condition) }
+    }
+
+    /// S3 defines the escape `\$`, which JSON lacks. In `\\$`, the escape is that of a backslash.
+    private static func withoutDollarEscapes(_ bytes: [UInt8]) -> [UInt8] {
+        bytes.replacing(#"\\"#.utf8, with: #"\u005C"#.utf8).replacing(#"\$"#.utf8, with: "$".utf8)
     }
 
     private mutating func add(_ condition: JSON) throws(S3Error) {
