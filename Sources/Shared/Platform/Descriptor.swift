@@ -34,4 +34,20 @@ package final class Descriptor: Sendable {
         self.init(owning: result)
     }
     deinit { close(number) }
+
+    /// A path that names the file in this process and in its new children, even if it was deleted.
+    package var path: String { "/proc/self/fd/\(number)" }
+
+    /// A file in memory that only its owner can read.
+    package static func privateFile(_ bytes: [UInt8]) throws(SystemCallError) -> Descriptor {
+        // The C library hides memfd_create and MFD_CLOEXEC behind _GNU_SOURCE.
+        typealias Create = @convention(c) (UnsafePointer<CChar>, UInt32) -> Int32
+        guard let create = dlsym(nil, "memfd_create").map({ unsafeBitCast($0, to: Create.self) })
+        else { throw SystemCallError("memfd_create", code: ENOSYS) }
+        let file = try Descriptor(create("martlet keys", 1), from: "memfd_create")
+        guard fchmod(file.number, 0o600) == 0,
+            pwrite(file.number, bytes, bytes.count, 0) == bytes.count
+        else { throw SystemCallError("writing a file in memory") }
+        return file
+    }
 }

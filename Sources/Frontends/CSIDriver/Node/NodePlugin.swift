@@ -40,7 +40,9 @@ package final class NodePlugin: Sendable {
             throw MartletError(errno: errno, "the mount program \(program)")
         }
         self.directory = try HandoverDirectory(in: directory)
-        table = MountTable(MountProgram(path: program, access: access))
+        // A name without a slash would be searched in PATH.
+        let path = program.contains("/") ? program : "./" + program
+        table = MountTable(MountProgram(path: path, access: access))
         _ = raiseDescriptorLimit()
     }
 

@@ -1,8 +1,10 @@
 // The reader for all text files that people edit or copy: configuration, keys, tokens and plans.
-// It accepts UTF-8 and UTF-16 with or without a byte order mark, and any style of line ending.
+// A file is UTF-8, or has the byte order mark of another Unicode encoding. Any line ending works.
 
 import Base
+import FoundationEssentials
 import Glibc
+import Platform
 
 package struct TextFile {
     /// A line that is neither empty nor only a comment.
@@ -23,21 +25,50 @@ package struct TextFile {
             .filter { !$0.content.isEmpty }
     }
 
-    package init(_ bytes: [UInt8]) {
-        // Invalid UTF-8 may be part of a path. Preserving it is too slow for a large binary file.
-        var decoded =
-            Self.utf16(bytes)
-            ?? (bytes.count <= 64 << 10 ? bytes.text : String(decoding: bytes, as: UTF8.self))
+    package init(text: String) {
+        var text = text
         // Concatenated files have byte order marks in the middle; DOS programs append Ctrl-Z.
-        decoded.unicodeScalars.removeAll { $0 == "\u{FEFF}" || $0 == "\u{1A}" }
-        text = decoded
+        text.unicodeScalars.removeAll { $0 == "\u{FEFF}" || $0 == "\u{1A}" }
+        self.text = text
+    }
+
+    /// `source` names the file, and `failure` is the class of the error if it is not text.
+    package init(_ bytes: [UInt8], from source: String, failure: MartletError.Kind = .failed)
+        throws(MartletError)
+    {
+        let text: String?
+        do {
+            // The library reads a byte order mark only from a regular file with a UTF-8 name.
+            let copy = try Descriptor.privateFile(bytes)
+            defer { withExtendedLifetime(copy) {} }
+            var encoding = String.Encoding.utf8
+            text = try String(contentsOfFile: copy.path, usedEncoding: &encoding)
+        } catch let error as CocoaError
+            where [.fileReadUnknownStringEncoding, .fileReadCorruptFile].contains(error.code)
+        {
+            text = nil
+        } catch {
+            throw MartletError(.failed, "cannot decode \(source) through /proc/self/fd: \(error)")
+        }
+        // UTF-16 without a byte order mark can be valid UTF-8, with zero bytes.
+        guard let text, !text.utf8.contains(0) else {
+            throw MartletError(
+                failure,
+                "\(source) is neither UTF-8 text nor UTF-16 with a byte order mark: check that it "
+                    + "is the right file, and save it as UTF-8")
+        }
+        self.init(text: text)
     }
 
     /// `kind` names the expected content, for the error about a file of more than `bound` bytes.
-    package init(reading path: String, bound: Int = 64 << 10, as kind: String? = nil)
+    package init(
+        reading path: String, bound: Int = 64 << 10, as kind: String? = nil,
+        failure: MartletError.Kind = .failed
+    )
         throws(MartletError)
     {
-        self.init(try LocalFile.read(path, bound: bound, as: kind))
+        try self.init(
+            try LocalFile.read(path, bound: bound, as: kind), from: path, failure: failure)
     }
 
     /// At most 64 KiB of standard input; from a terminal, one line.
@@ -50,24 +81,9 @@ package struct TextFile {
             bytes += buffer[..<count]
             if count == 0 || isatty(0) == 1 { break }
         }
-        return TextFile(bytes)
+        return try TextFile(bytes, from: "standard input", failure: .usage)
     }
 
-    /// Without a byte order mark, the zero byte of the first ASCII character shows the byte order.
-    private static func utf16(_ bytes: [UInt8]) -> String? {
-        guard bytes.count >= 2 else { return nil }
-        let high: Int
-        switch (bytes[0], bytes[1]) {
-        case (0xFF, 0xFE), (1...0x7F, 0): high = 1
-        case (0xFE, 0xFF), (0, 1...0x7F): high = 0
-        default: return nil
-        }
-        let units = stride(from: 0, to: bytes.count - 1, by: 2).map { (index: Int) -> UInt16 in
-            let (upper, lower) = (bytes[index + high], bytes[index + 1 - high])
-            return UInt16(upper) << 8 | UInt16(lower)
-        }
-        return String(decoding: units, as: UTF16.self)
-    }
 }
 
 extension StringProtocol {

@@ -61,7 +61,7 @@ package struct CellFile {
 
     private init(_ name: String, reading path: String) throws(MartletError) {
         var values: [String: String] = [:]
-        for line in try TextFile(reading: path).lines {
+        for line in try TextFile(reading: path, failure: .usage).lines {
             let words = line.content
             func wrong(_ reason: String) -> MartletError {
                 MartletError(.usage, "\(path), line \(line.number): \(reason)")

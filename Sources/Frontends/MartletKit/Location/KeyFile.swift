@@ -36,7 +36,7 @@ package struct KeyFile: Sendable {
     /// With `forClient`, the error for an unreadable file also suggests a client key.
     package init(reading path: String, forClient: Bool = false) throws(MartletError) {
         do {
-            try self.init(try TextFile(reading: path, as: Self.kind), from: path)
+            try self.init(try TextFile(reading: path, as: Self.kind, failure: .denied), from: path)
         } catch var error where error.errno == EACCES {
             error.message += "; run as the key file's owner"
             if let owner = LocalFile.ownerName(of: path) { error.message += ", \(owner)" }
@@ -157,7 +157,7 @@ package struct KeyFile: Sendable {
                     let bytes = try LocalFile.read(path, bound: 64 << 10, as: kind)
                     guard bytes != unchanged || reported != nil else { continue }
                     unchanged = nil
-                    let file = try KeyFile(TextFile(bytes), from: path)
+                    let file = try KeyFile(try TextFile(bytes, from: path), from: path)
                     file.warnIfReadable(path)
                     guard file.keys != ring.all else {
                         (reported, unchanged) = (nil, bytes)

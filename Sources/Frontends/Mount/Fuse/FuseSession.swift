@@ -391,7 +391,7 @@ package final class FuseSession: Sendable {
         // A key file that the request names must be usable itself.
         if SystemOptions.split(options)?.contains(where: { $0.hasPrefix("key=") }) != true {
             do throws(SystemCallError) {
-                next.keys = try .privateFile(settings.keyText())
+                next.keys = try .privateFile(Array(settings.keyText().utf8))
             } catch {
                 return "\(error)"
             }

@@ -66,7 +66,7 @@ package final class MountKeeper: Sendable {
         do {
             let child = try state.withLock { state in
                 var own = MountLinks()
-                own.keys = try .privateFile(settings.keyText())
+                own.keys = try .privateFile(Array(settings.keyText().utf8))
                 own.inherited = state.service?.descriptors ?? links.inherited
                 own.roles = links.roles.union([.kept])
                 let child = try SupervisedMount(

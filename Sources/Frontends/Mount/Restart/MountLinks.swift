@@ -103,18 +103,6 @@ package struct MountLinks: Sendable {
 }
 
 extension Descriptor {
-    /// A path that names the file in this process and in its new children, even if it was deleted.
-    var path: String { "/proc/self/fd/\(number)" }
-
-    /// A file in memory that only its owner can read.
-    static func privateFile(_ text: String) throws(SystemCallError) -> Descriptor {
-        let file = try Descriptor(martlet_memory_file("martlet keys"), from: "memfd_create")
-        let count = text.utf8.count
-        guard fchmod(file.number, 0o600) == 0, pwrite(file.number, text, count, 0) == count else {
-            throw SystemCallError("writing a file in memory")
-        }
-        return file
-    }
 
     /// The file of the running program.
     static func ownProgram() throws(SystemCallError) -> Descriptor {

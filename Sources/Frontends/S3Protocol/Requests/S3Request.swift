@@ -1,5 +1,7 @@
 // The head of a request. The path is decoded once, here, and so is the source of a copy.
 
+import Base
+
 /// A bucket, and a key in it. Neither has been checked against the rules for names.
 package struct ObjectAddress: Hashable, Sendable {
     /// Empty for the service.

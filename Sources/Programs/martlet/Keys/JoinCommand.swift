@@ -16,7 +16,7 @@ extension KeyFile {
     /// Its one line, in one word.
     fileprivate var token: String { String(text.dropLast()).replacing(" ", with: ".") }
     fileprivate init?(token: String) {
-        let line = TextFile(Array(token.replacing(".", with: " ").utf8))
+        let line = TextFile(text: token.replacing(".", with: " "))
         guard let file = try? KeyFile(line, from: ""), file.keyID != nil
         else { return nil }
         self = file
@@ -133,7 +133,7 @@ struct JoinCommand: ParsableCommand {
         if let token, token != "-" { return token }
         let file =
             if let tokenFile, tokenFile != "-" {
-                try TextFile(reading: tokenFile, as: "token")
+                try TextFile(reading: tokenFile, as: "token", failure: .usage)
             } else {
                 try TextFile.standardInput()
             }
@@ -170,7 +170,8 @@ struct JoinCommand: ParsableCommand {
             throw error == .accessDenied ? spent : MartletError(file: error, "join")
         }
         return (
-            try KeyFile(TextFile(target.keys.current.sealed(sealed)), from: "the token"), masters
+            try KeyFile(TextFile(text: target.keys.current.sealed(sealed).text), from: "the token"),
+            masters
         )
     }
 }
