@@ -1,20 +1,20 @@
-// What the masters' log knows of the cell beside its files: settings, servers in maintenance,
-// findings that nobody wants to hear of, and what happened.
+// The replicated state of a cell apart from its files: settings, servers in maintenance, muted
+// health findings, and the event log.
 
-/// What operators have set for the whole cell; nil: as the release has it, or, in a change, as it
-/// is.
+/// The settings that an operator has chosen for the cell. Nil means the default of the release. In
+/// a change, nil keeps the present value.
 package struct CellSettings: Hashable, Listed {
-    /// Seconds that a set waits for a member that left it before it gets another (C19).
+    /// The seconds for which a set waits for a lost member before it is repaired (C19).
     package var repairDelay: UInt32?
-    /// Disks that differ by more percent are made equally full by the cell itself; 0: never.
+    /// The cell rebalances itself if the usage of its disks differs by more percent; 0 disables
+    /// this.
     package var balance: UInt8?
 
-    /// Nothing, if nothing is said.
     package init(repairDelay: UInt32? = nil, balance: UInt8? = nil) {
         self.repairDelay = repairDelay
         self.balance = balance
     }
-    /// The longest delay: a week.
+    /// One week.
     package static let longestDelay: UInt32 = 7 * 86_400
     package var isValid: Bool {
         (repairDelay ?? 0) <= Self.longestDelay && (balance ?? 0) <= 100
@@ -26,7 +26,7 @@ package struct CellSettings: Hashable, Listed {
         Field("percent by which disks may differ", \.balance, .optional(.integer)))
 }
 
-/// A chunk server in maintenance: it may be away until then.
+/// A chunk server in maintenance, which may be down until a deadline.
 package struct Rest: Hashable, Listed {
     package var server: ServerID
     package var until: Timestamp
@@ -40,7 +40,7 @@ package struct Rest: Hashable, Listed {
         Field("until", \.until, .other("time")))
 }
 
-/// A code of `martlet health` that counts for nothing until then.
+/// A code of `martlet health` that is ignored until a deadline.
 package struct Mute: Hashable, Listed {
     package var code: String
     package var until: Timestamp
@@ -49,30 +49,30 @@ package struct Mute: Hashable, Listed {
         self.code = code
         self.until = until
     }
-    /// Bytes of a code.
+    /// The maximum length of a code, in bytes.
     package static let codeLength = 64
     package static let fields = Fields(
         "mute", Self.init(code:until:), Field("code", \.code, .text(atMost: codeLength)),
         Field("until", \.until, .other("time")))
 }
 
-/// Settings and what is in force for a while.
+/// The cell's settings, and its temporary states such as maintenance.
 package struct CellFacts: Hashable, Listed {
-    /// What the log may have in it: 0, what the first release that knew of formats wrote; a higher
-    /// one when every master understands it.
+    /// The format of the masters' log. It starts at 0, and rises when every master supports a newer
+    /// one.
     package var format: UInt16
     package var settings: CellSettings
-    /// Ascending by server.
+    /// Sorted by server.
     package var resting: [Rest]
     package var muted: [Mute]
-    /// The plan that the cell made by itself last; 0: none.
+    /// The last rebalance plan that the cell started automatically; 0 if there was none.
     package var ownPlan: UInt64
-    /// An operator cancelled one: there is no other until he sets `balance` again.
+    /// An operator has cancelled an automatic plan. No other starts until `balance` is set again.
     package var refusesPlans: Bool
-    /// The time of the log.
+    /// The log time.
     package var time: Timestamp
 
-    /// As in a new cell, unless something is said.
+    /// The defaults describe a new cell.
     package init(
         format: UInt16 = 0, settings: CellSettings = CellSettings(), resting: [Rest] = [],
         muted: [Mute] = [], ownPlan: UInt64 = 0, refusesPlans: Bool = false,
@@ -86,7 +86,7 @@ package struct CellFacts: Hashable, Listed {
         self.refusesPlans = refusesPlans
         self.time = time
     }
-    /// Servers in maintenance, and codes that are muted.
+    /// The maximum number of servers in maintenance, and of muted codes.
     package static let bound = 4_096
 
     package static let fields = Fields(
@@ -99,26 +99,26 @@ package struct CellFacts: Hashable, Listed {
         Field("time", \.time, .other("time")))
 }
 
-/// Something that happened, as the masters' log has it.
+/// An entry of the event log, which the masters replicate.
 package struct CellEvent: Hashable, Listed {
-    /// What; the subject is a server where nothing else is said.
+    /// The subject is a chunk server, unless the comment of a case says otherwise.
     package enum Kind: UInt8, CaseIterable, Coded {
         /// The subject is a master.
         case leader = 1
         case newServer = 2
         case serverStarted = 3
-        /// So many sets lost a member there: it was down, or too slow.
+        /// `count` sets lost their member on the server, because it was down or too slow.
         case copiesLeft = 4
-        /// So many sets got a member there.
+        /// `count` sets gained a member on the server.
         case copiesMade = 5
         /// The subject is a session that expired; the name is the client's.
         case clientLost = 6
         case drained = 7
         case undrained = 8
         case removed = 9
-        /// The subject is a disk; the name that of its server.
+        /// The subject is a disk; the name is that of its server.
         case diskForgotten = 10
-        /// The subject is a plan of moves, here and below.
+        /// The subject of these five is a rebalance plan.
         case planStarted = 11
         case planFinished = 12
         case planPaused = 13
@@ -128,19 +128,19 @@ package struct CellEvent: Hashable, Listed {
         case restEnded = 17
         /// The subject is a set.
         case lossAccepted = 18
-        /// The name is a code; the subject so many seconds.
+        /// The name is a health code; the subject is the duration in seconds.
         case muted = 19
         case unmuted = 20
         /// The name is the setting, the subject its value.
         case setting = 21
         case trashEmptied = 22
-        /// The subject is a format.
+        /// The subject is a log format.
         case format = 23
         case adoption = 24
-        /// The name is that of a client's key, or of a token, here and below.
+        /// The name of these three is that of a client key or a join token.
         case keyMade = 25
         case keyRevoked = 26
-        /// A host got the key of the cell by a token.
+        /// A host fetched the cell key with a join token.
         case joined = 27
         /// The subject of these four is a master. The name of the first two is its address.
         case masterDown = 28
@@ -182,7 +182,7 @@ package struct CellEvent: Hashable, Listed {
         case clientCrashed = 52
         /// The cell's date was stepped by `subject` seconds. The name is "back" or "forward".
         case dateCorrected = 53
-        /// So many groups began to replace their column on the server, or have finished that.
+        /// `count` groups began to replace their column on the server, or have finished that.
         case shardsRebuilding = 54
         case shardsRebuilt = 55
         /// An operator gave the server's disk the medium whose raw value is `subject`.
@@ -190,7 +190,7 @@ package struct CellEvent: Hashable, Listed {
         /// The subject is a session; the name is its label.
         case clientLostWrites = 57
 
-        /// The log format that introduced this kind.
+        /// The rule that introduced this kind.
         package var rule: Rule {
             switch rawValue {
             case ..<Self.keyMade.rawValue: .events
@@ -202,13 +202,13 @@ package struct CellEvent: Hashable, Listed {
             }
         }
     }
-    /// Ascending without gaps.
+    /// Events are numbered consecutively.
     package var number: UInt64
     package var time: Timestamp
     package var kind: Kind
     package var subject: UInt64
     package var name: String
-    /// How often, within a minute.
+    /// The number of occurrences within a minute.
     package var count: UInt32
 
     package init(
@@ -222,9 +222,9 @@ package struct CellEvent: Hashable, Listed {
         self.name = name
         self.count = count
     }
-    /// Bytes of a name.
+    /// The maximum length of a name, in bytes.
     package static let nameLength = 300
-    /// Events that are kept, the last ones; and those of one answer.
+    /// The number of recent events that the masters keep, and the maximum in one reply.
     package static let kept = 4_096
     package static let page = 1_024
 

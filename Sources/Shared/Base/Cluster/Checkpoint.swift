@@ -1,11 +1,11 @@
-// How masters name entries of their log and checkpoints of their state, and what these consist of
-// (M15, M16).
+// The hashes that identify the masters' log entries and checkpoints, and the block list of a
+// checkpoint (M15, M16).
 
 /// The first 128 bits of a SHA-256.
 package struct ShortHash: Hashable, Coded, CustomStringConvertible {
     package let high: UInt64
     package let low: UInt64
-    /// Before the first entry of a log.
+    /// The hash of an empty log.
     package static let none = ShortHash(high: 0, low: 0)
 
     package init(high: UInt64, low: UInt64) {
@@ -17,7 +17,6 @@ package struct ShortHash: Hashable, Coded, CustomStringConvertible {
         guard let hash = try? ShortHash(from: &reader) else { preconditionFailure("digest") }
         self = hash
     }
-    /// Both halves, the upper first.
     package func encode(into writer: inout ByteWriter) {
         writer.write(high)
         writer.write(low)
@@ -30,11 +29,11 @@ package struct ShortHash: Hashable, Coded, CustomStringConvertible {
     package var description: String { CellID(high: high, low: low).description }
 }
 
-/// A checkpoint: equal marks mean equal bytes.
+/// Identifies a checkpoint. Checkpoints with equal marks have equal bytes.
 package struct CheckpointMark: Hashable, Listed {
-    /// The last slot whose entry is in it.
+    /// The last slot that the checkpoint includes.
     package var slot: Slot
-    /// The hash of its plan.
+    /// The hash of the checkpoint's plan.
     package var root: ShortHash
 
     package init(slot: Slot, root: ShortHash) {
@@ -44,7 +43,7 @@ package struct CheckpointMark: Hashable, Listed {
     package static let fields = Fields(Self.init, Field(\.slot), Field(\.root))
 }
 
-/// What a checkpoint consists of; its hash is the root.
+/// The list of a checkpoint's blocks. Its hash is the `root` of the checkpoint's mark.
 package struct CheckpointPlan: Hashable, Sendable {
     package struct Block: Hashable, Sendable {
         package var length: UInt32
@@ -60,12 +59,12 @@ package struct CheckpointPlan: Hashable, Sendable {
     package var slot: Slot
     /// The hash of the log up to the slot.
     package var entry: ShortHash
-    /// What whoever wrote it says of the state beside the blocks, at most `headBound` bytes.
+    /// The writer's summary of the state, of at most `headBound` bytes.
     package var head: [UInt8]
     package var blocks: [Block]
 
     /// A plan of this many blocks fits in one block itself. A larger one needs
-    /// `Feature.largeCheckpoints`.
+    /// `Rule.largeCheckpoints`.
     package static let smallBound = 50_000
     /// The blocks of the largest plan, which describes 4 TiB, and an upper bound for its size.
     package static let blockBound = 1 << 22
@@ -93,7 +92,7 @@ package struct CheckpointPlan: Hashable, Sendable {
     }
     package var mark: CheckpointMark { CheckpointMark(slot: slot, root: ShortHash(of: bytes)) }
 
-    /// Reads a coded plan, and nothing else.
+    /// Decodes a plan. Trailing bytes are an error.
     package init(decoding bytes: ArraySlice<UInt8>) throws(DecodeError) {
         var reader = ByteReader(bytes)
         let version = try reader.read(UInt16.self)

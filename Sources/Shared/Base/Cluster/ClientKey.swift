@@ -1,8 +1,7 @@
-// What the masters' log knows of keys that are not the cell's: those of clients, and the tokens by
-// which hosts join. The secret of each is made of its number, the grant (Wire/CellKey.swift). Who
-// comes with such a key is a restricted client.
+// The replicated records of client keys and join tokens. The secret of each is derived from the
+// cell key and its ID (Wire/CellKey.swift). A client that uses such a key is a restricted client.
 
-/// What a client with a key of its own may do.
+/// The permissions of a client key or a join token.
 package struct ClientKey: Hashable, Listed {
     /// The Unix user and group as which an S3 gateway acts for the key.
     package struct Owner: Hashable, Sendable {
@@ -29,25 +28,24 @@ package struct ClientKey: Hashable, Listed {
     package var id: UInt64
     /// Unique in the cell.
     package var name: String
-    /// The directory that the client gets for the root; nothing outside of it is there for him.
+    /// The directory that the client sees as its root. The client cannot reach anything outside it.
     package var root: InodeID
-    /// How that was called when the key was made.
+    /// The path of `root` when the key was created.
     package var path: String
     package var isReadOnly: Bool
-    /// Root of the client's host is nobody here.
+    /// The client's root user is mapped to `nobody`.
     package var squashesRoot: Bool
     /// The key manages the volumes strictly below `root`. Such a key never squashes root.
     package var managesVolumes: Bool
-    /// The key opens nothing from then on; zero: it does for ever.
+    /// The expiry of the key; zero if it never expires.
     package var until: Timestamp
-    /// Of a token: the cell's key, sealed with the token's. Empty: it is a client's key.
+    /// For a join token, the cell key encrypted with the token's secret. Empty for a client key.
     package var sealed: [UInt8]
-    /// The only session that a token opens, once it did.
+    /// The session that has used a join token. A token opens only one session.
     package var user: SessionID
     /// Only a key with an owner is an S3 access key.
     package var owner: Owner?
 
-    /// All fields at once; a client's key unless something is sealed.
     package init(
         id: UInt64, name: String, root: InodeID = .root, path: String = "/",
         isReadOnly: Bool = false, squashesRoot: Bool = true, managesVolumes: Bool = false,
@@ -65,11 +63,11 @@ package struct ClientKey: Hashable, Listed {
         self.user = user
         self.owner = owner
     }
-    /// It lets a host join, and does nothing else.
+    /// A join token only lets a host fetch the cell key.
     package var isToken: Bool { !sealed.isEmpty }
     package func hasEnded(at time: Timestamp) -> Bool { until > .zero && until <= time }
 
-    /// What it allows to do with an inode that it reaches.
+    /// The key's rights on an inode below its root.
     package func rights(on inode: Attributes) -> Rights {
         let rights = squashesRoot ? inode.rightsWithoutRoot : .all
         return isReadOnly ? rights.subtracting(.write) : rights
@@ -83,7 +81,7 @@ package struct ClientKey: Hashable, Listed {
     package static let bound = 1_024
     /// The most bytes of a name, a path and a sealed cell key.
     package static let (nameLength, pathLength, sealedLength) = (64, 512, 256)
-    /// User and group that root of a client's host is.
+    /// The user and group ID of a squashed root.
     package static let nobody: UInt32 = 65_534
 
     /// The byte for `squashesRoot` and `managesVolumes`, which is a flag in all released formats.
@@ -139,7 +137,7 @@ package struct ClientKey: Hashable, Listed {
         Field("session of a token", \.user, .id))
 }
 
-/// Three bits of a mode.
+/// The read, write and search bits of a mode.
 package struct Rights: OptionSet, Hashable, Sendable {
     package let rawValue: UInt8
     package init(rawValue: UInt8) { self.rawValue = rawValue }
@@ -147,7 +145,7 @@ package struct Rights: OptionSet, Hashable, Sendable {
     package init(arrayLiteral members: Self...) {
         self.init(rawValue: members.reduce(0) { $0 | $1.rawValue })
     }
-    /// The lowest three.
+    /// Takes the lowest three bits.
     package init(mode: UInt16) { rawValue = UInt8(mode & 7) }
 
     package static let search = Rights(rawValue: 1)
@@ -157,14 +155,14 @@ package struct Rights: OptionSet, Hashable, Sendable {
 }
 
 extension Attributes {
-    /// What anybody may who is neither root nor of its group. Which user asks is the word of the
-    /// client's host, so this is all that servers can hold it to.
+    /// The most that any user outside root and its group could do. The client's host asserts the
+    /// user's identity, so the servers cannot enforce more than this.
     package var rightsWithoutRoot: Rights {
-        // With a list the group's bits are the most that anybody in it has.
+        // With an ACL, the group bits are the mask for all of its entries.
         let hasOthers = group != 0 || flags.contains(.accessList)
         var rights = user != 0 ? .all : Rights(mode: hasOthers ? mode | mode >> 3 : mode)
         guard kind == .file else { return rights }
-        // A kernel reads a program to run it.
+        // The kernel must read a program to run it.
         if rights.contains(.search) { rights.insert(.read) }
         let runsAsRoot = user == 0 && mode & 0o4000 != 0 || group == 0 && mode & 0o2010 == 0o2010
         if runsAsRoot || flags.contains(.immutable) { rights.remove(.write) }
@@ -173,7 +171,7 @@ extension Attributes {
 }
 
 extension AttributeChanges {
-    /// Whether it sets times to now and nothing else, as anybody may who may write.
+    /// Whether the change only sets times to now, which needs just write permission.
     package var isTouch: Bool {
         var rest = self
         if rest.accessed == .now { rest.accessed = nil }

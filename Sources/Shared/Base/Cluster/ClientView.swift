@@ -1,13 +1,12 @@
-// A session as the masters know it, for operators.
+// The leader's view of a client session, for reports to operators.
 
-/// Changes of names and attributes that a client made by itself and the masters do not have.
+/// The counts of a client's journaled metadata changes that the masters have not committed.
 package struct Backlog: Hashable, Listed {
-    /// It tells them soon.
+    /// The changes that the client has yet to send.
     package var unsent: UInt32
-    /// They ended with a session, of all since the client began.
+    /// The changes that were lost with an expired session, since the client started.
     package var lost: UInt32
 
-    /// Nothing, if nothing is said.
     package init(unsent: UInt32 = 0, lost: UInt32 = 0) {
         self.unsent = unsent
         self.lost = lost
@@ -15,21 +14,21 @@ package struct Backlog: Hashable, Listed {
     package static let fields = Fields(Self.init, Field(\.unsent), Field(\.lost))
 }
 
-/// A client, and what it keeps from others.
+/// A client, and the locks and delegations that it holds.
 package struct ClientView: Hashable, Listed {
     /// Distinguishes the labels of mounts from those of commands and other programs.
     package static let mountPrefix = "mount "
 
     package var session: SessionID
-    /// What it says of itself: the host and the mount point of a mount.
+    /// The client's own description. For a mount, it names the host and the mount point.
     package var label: String
-    /// Seconds since it last renewed its session.
+    /// The seconds since the client last renewed its session.
     package var silence: UInt32
-    /// Locks, and rights to append.
+    /// The number of its locks, including append locks.
     package var locks: UInt32
-    /// Directories that it has for itself (K1).
+    /// The number of directories that are delegated to it (K1).
     package var directories: UInt32
-    /// Of a second ago.
+    /// It can be a second old.
     package var backlog: Backlog
     /// The mode that a mount has reported (K46). `fields` omits it, because protocol 8 lacks it.
     package var writesBack: Bool?

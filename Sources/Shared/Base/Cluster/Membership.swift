@@ -1,18 +1,18 @@
-// Who the masters of a cell are (M17). The log of the masters holds these as they are here.
+// The membership of a cell's masters (M17), in the form in which their log stores it.
 //
 // Invariants:
-//  1. Members are in ascending order; ids are never given twice (S8): a new one is above `lastID`.
-//  2. At most one member is a learner; it becomes a voter, or leaves, before anything else changes.
+//  1. Members are sorted by ID. An ID is never reused (S8), so a new one is above `lastID`.
+//  2. At most one member is a learner. It is promoted or removed before any other change.
 
-/// A master of the cell. One that is named on a command line is a voter whose disk is not known.
+/// A master of the cell. One that is named on a command line is a voter with an unknown disk.
 package struct MasterMember: Hashable, Listed {
     package var id: MasterID
     package var address: PeerAddress
-    /// Votes count from this disk only (M18); `.none`: it is not known yet, any disk counts.
+    /// Only votes from this disk count (M18). While it is `.none`, votes from any disk count.
     package var disk: DiskID
-    /// False: a learner, which gets the log and has no vote.
+    /// False for a learner, which receives the log but has no vote.
     package var isVoter: Bool
-    /// The voter whose place a learner takes.
+    /// The voter that this learner will replace.
     package var replaces: MasterID?
 
     package init(
@@ -34,17 +34,17 @@ extension DiskID {
     package static let none = DiskID(rawValue: 0)
 }
 
-/// The masters of a configuration. Configuration 1 is that of a new cell, by word of its
-/// operator; 0: none is known.
+/// One configuration of the masters. The operator defines configuration 1 for a new cell. The
+/// number 0 means that no configuration is known.
 package struct Membership: Hashable, Coded {
     package private(set) var number: UInt32
     package private(set) var members: [MasterMember]
-    /// The highest id that a master of the cell ever had.
+    /// The highest ID that any master of the cell has had.
     package private(set) var lastID: MasterID
-    /// Fewer voters than this there never are: 3, or as many as the cell was made with.
+    /// The minimum number of voters: 3, or the number of founders if that is lower.
     package private(set) var least: UInt8
 
-    /// What a master knows that is to join a cell.
+    /// The membership of a master that has yet to join a cell.
     package static let none = Membership(
         number: 0, members: [], lastID: MasterID(rawValue: 0), least: 0)
 
@@ -63,8 +63,9 @@ package struct Membership: Hashable, Coded {
 
     package var voters: [MasterMember] { members.filter(\.isVoter) }
     package var learner: MasterMember? { members.first { !$0.isVoter } }
-    /// How many voters make a quorum: a majority; all of them while a disk is not known, so that no
-    /// other disk under a known name ever makes one with those who missed something (M18).
+    /// The size of a quorum, normally a majority of the voters. While a voter's disk is unknown, it
+    /// is all voters. Otherwise a master with a replaced disk could form a quorum with masters that
+    /// have missed a decision (M18).
     package var quorum: Int {
         var (voters, knowsDisks) = (0, true)
         for index in members.indices where members[index].isVoter {
@@ -74,7 +75,7 @@ package struct Membership: Hashable, Coded {
         return knowsDisks ? voters / 2 + 1 : voters
     }
     package subscript(id: MasterID) -> MasterMember? { members.first { $0.id == id } }
-    /// Whether what a master says from this disk is a vote (M18).
+    /// Whether the master may vote from this disk (M18).
     package func hasVote(_ id: MasterID, on disk: DiskID) -> Bool {
         members.contains { $0.id == id && $0.isVoter && ($0.disk == .none || $0.disk == disk) }
     }
@@ -87,8 +88,8 @@ package struct Membership: Hashable, Coded {
 
     // MARK: Changes
 
-    /// With a learner, in the same configuration. Refused where an id, an address or a change
-    /// stands in the way.
+    /// Adds a learner, without starting a new configuration. Throws if the ID or the address is in
+    /// use, or if another change is in progress.
     package func adding(
         _ id: MasterID, at address: PeerAddress, replacing old: MasterID?
     ) throws(Refusal) -> Membership {
@@ -112,7 +113,7 @@ package struct Membership: Hashable, Coded {
         return next
     }
 
-    /// Without a master. A voter's end is a new configuration.
+    /// Removes a master. The removal of a voter starts a new configuration.
     package func removing(_ id: MasterID) throws(Refusal) -> Membership {
         guard let member = self[id] else { throw Refusal(.unknownMaster, UInt64(id.rawValue)) }
         if let learner, learner.id != id {
@@ -128,7 +129,8 @@ package struct Membership: Hashable, Coded {
         return next
     }
 
-    /// The next configuration, in which the learner has a vote and whom it replaces is gone.
+    /// The next configuration, in which the learner is a voter and the master that it replaces is
+    /// gone.
     package func promoting(_ id: MasterID) -> Membership {
         var next = self
         next.number += 1
@@ -140,7 +142,7 @@ package struct Membership: Hashable, Coded {
         return next
     }
 
-    /// The next configuration of the same members.
+    /// The next configuration, with the same members.
     package func renewed() -> Membership {
         var next = self
         next.number += 1
@@ -156,8 +158,8 @@ package struct Membership: Hashable, Coded {
         return next
     }
 
-    /// The masters of a cell that starts from a dump of this one: all new, with numbers that the
-    /// masters before never reached.
+    /// The membership of a cell that is restored from a dump of this one. It has only the new
+    /// masters, and a configuration number that the old masters cannot have reached.
     package func loaded(by founders: [MasterMember]) -> Membership {
         let new = Membership(founders: founders)
         return Membership(
@@ -165,14 +167,14 @@ package struct Membership: Hashable, Coded {
             lastID: max(lastID, new.lastID), least: new.least)
     }
 
-    /// Where the disk of a member was not known, this is it.
+    /// Records the disk of a member, unless one is already known.
     package mutating func learn(_ disk: DiskID, of id: MasterID) {
         guard let index = members.firstIndex(where: { $0.id == id }), members[index].disk == .none
         else { return }
         members[index].disk = disk
     }
 
-    /// Another address of a member; who votes does not change by it.
+    /// Changes the address of a member. This does not start a new configuration.
     package mutating func move(_ id: MasterID, to address: PeerAddress) {
         guard let index = members.firstIndex(where: { $0.id == id }),
             members[index].address != address
@@ -196,8 +198,8 @@ package struct Membership: Hashable, Coded {
     }
 }
 
-/// A configuration, and where it begins: behind the stop entry of the one before. Whoever has
-/// this slot with this hash in its log knows that it is chosen.
+/// The start of a configuration: the slot and the hash of the stop entry that ended the previous
+/// one. A master whose log has this hash at this slot knows that the entry is chosen.
 package struct ConfigurationStart: Hashable, Sendable {
     package var number: UInt32
     package var slot: Slot
@@ -208,11 +210,10 @@ package struct ConfigurationStart: Hashable, Sendable {
         self.slot = slot
         self.hash = hash
     }
-    /// Of a configuration that no stop entry began.
+    /// The start of a configuration that has no preceding stop entry.
     package init(first number: UInt32) {
         self.init(number: number, slot: .none, hash: .none)
     }
-    /// Number, slot, hash.
     package func encode(into writer: inout ByteWriter) {
         writer.write(number)
         writer.write(slot)
@@ -226,10 +227,10 @@ package struct ConfigurationStart: Hashable, Sendable {
 }
 
 package enum MasterOrder: Hashable, Coded, CustomStringConvertible {
-    /// A master that runs there already gets the log, then a vote, and the place of another.
+    /// Adds a running master as a learner, and then promotes it, optionally in place of another.
     case add(MasterID, PeerAddress, replacing: MasterID?)
     case remove(MasterID)
-    /// Another one is to lead: this one, or the one that is furthest.
+    /// Transfers the leadership to this master, or else to the most up-to-date one.
     case transfer(MasterID?)
 
     package var description: String {
@@ -241,7 +242,6 @@ package enum MasterOrder: Hashable, Coded, CustomStringConvertible {
         }
     }
 
-    /// A byte for the case, then its fields.
     package func encode(into writer: inout ByteWriter) {
         switch self {
         case .add(let id, let address, let old): writer.put(tag: 1, id, address, old)

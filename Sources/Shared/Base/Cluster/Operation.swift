@@ -1,58 +1,57 @@
-// What an operator asks of a cell, or its leader by itself: servers that are to be emptied or
-// leave, and plans of moves.
-// The masters' log holds these as they are here.
+// Administrative operations, such as drains and rebalance plans, in the form in which the masters'
+// log stores them. They come from an operator or from the leader itself.
 
-/// A change of the cell itself.
+/// A change of the cell's configuration or state, as opposed to a change of its files.
 package enum Operation: Hashable, Coded {
-    /// Every copy on the server moves elsewhere, and nothing new comes; or that is taken back.
+    /// Starts or cancels a drain, which moves all replicas off the server and places no new ones.
     case drain(ServerID, isDraining: Bool)
-    /// The server is forgotten and may not come back under its identity. Refused while a set
-    /// has a member there.
+    /// Removes the server, which cannot return with the same identity. Refused while a set has a
+    /// member there.
     case removeServer(ServerID)
-    /// Carries out a plan. Refused if any of its sets has changed since (stale).
+    /// Starts a plan. Refused as stale if any of its sets has changed since it was made.
     case startRebalance(Rebalance)
-    /// Pauses, resumes or cancels the plan of this id.
+    /// Pauses, resumes or cancels the plan with this ID.
     case setRebalance(id: UInt64, RebalanceState)
-    /// The scrub of a server's disks, or of all (C18): pauses, or goes on where it paused, or
-    /// begins anew where it did not.
+    /// Pauses or starts the scrub of a server's disks, or of all disks (C18). A start resumes a
+    /// paused scrub, and otherwise begins a new pass.
     case scrub(ServerID?, isPaused: Bool)
-    /// The sets of a state that was loaded from a dump go on where their disks are. Not before
-    /// every known disk has reported, unless the operator says that what is missing is lost.
+    /// Brings the held sets online after a metadata restore. Adoption waits until every known disk
+    /// has reported, unless the operator gives up the missing ones.
     case adopt(withoutMissing: Bool)
-    /// The disk is forgotten: its server has another one in its place. Refused while a set has a
-    /// member there. If it comes back it is a new one.
+    /// Removes a disk that its server has replaced. Refused while a set has a member there. If the
+    /// disk returns, it counts as new.
     case removeDisk(DiskID)
-    /// What is damaged on all of these members of the set is lost, and so is what only others
-    /// have: they leave it, and the set goes on under the primary (decision 0020). A single one may
-    /// be a former member. Refused if the set is not in this epoch any more.
+    /// Reduces the set to these members under this primary (decision 0020). Data that is damaged on
+    /// all of them is lost, and so is data that only other disks have. A single member may be a
+    /// former one. Refused if the set has left this epoch.
     case acceptLoss(SetID, Epoch, members: [DiskID], primary: DiskID)
-    /// All of these in their order, or none where one is refused. `isForced`: what the leader
-    /// refuses for caution's sake is done all the same.
+    /// Applies the operations in order, or none if one is refused. `isForced` overrides the
+    /// leader's safety checks.
     case together([Operation], isForced: Bool)
-    /// Copies that sets have left are emptied now, not after their time in the trash (C14).
+    /// Deletes stray replicas now, without waiting for their trash time (C14).
     case emptyTrash
-    /// Whether clients may change by themselves what nobody else uses (K1), or every change is on
-    /// disk before it is answered.
+    /// Whether clients may journal changes under delegations (K1). Otherwise every change is
+    /// durable before it returns.
     case useJournals(Bool)
-    /// The client's session is over now: what it has is free as soon as it can't write any more.
+    /// Ends the client's session. Its locks and delegations are freed once it is fenced.
     case evict(SessionID)
-    /// What is said is set from now on.
+    /// Changes the settings that are not nil.
     case configure(CellSettings)
-    /// The server may be away for so long: nothing is copied because of it, and nothing new goes
-    /// there. 0: not any more.
+    /// Puts the server in maintenance for this time; 0 ends it. Meanwhile its absence starts no
+    /// repair, and it receives no new data.
     case rest(ServerID, seconds: UInt32)
-    /// The code of `martlet health` counts for nothing for so long; 0: it counts again.
+    /// Mutes a code of `martlet health` for this time; 0 unmutes it.
     case mute(String, seconds: UInt32)
-    /// Clients get a key of their own, or a host may join.
+    /// Adds a client key or a join token.
     case allow(ClientKey)
-    /// The key of this name opens nothing any more, and the sessions with it are over.
+    /// Revokes the key with this name, and ends its sessions.
     case revoke(String)
     /// Sets the number of replicas per chunk, for existing data too.
     case setGoal(UInt8)
     case setTrashHours(UInt32)
-    /// The master may be down for so long without a health warning; 0 ends the maintenance.
+    /// The master may be down for this time without a health warning; 0 ends the maintenance.
     case maintainMaster(MasterID, seconds: UInt32)
-    /// Makes a live or expired client key valid for so long from now; 0 removes its expiry.
+    /// Makes a live or expired client key valid for this time from now; 0 removes its expiry.
     case renewKey(String, seconds: UInt32)
     /// Starts a plan that the leader extends until the usage of any two disks differs by at most
     /// `threshold` millionths of their capacity.
@@ -104,7 +103,7 @@ package enum Operation: Hashable, Coded {
     package init(from reader: inout ByteReader) throws(DecodeError) {
         try self.init(from: &reader, isPart: false)
     }
-    /// `isPart`: of several that are done together; one level bounds the depth of what is read.
+    /// `isPart` is true inside `together`, which cannot be nested. This bounds the recursion.
     private init(from reader: inout ByteReader, isPart: Bool) throws(DecodeError) {
         switch try reader.read(UInt8.self) {
         case 1: self = try .drain(reader.get(), isDraining: reader.get())
@@ -149,7 +148,7 @@ package enum Operation: Hashable, Coded {
     }
 }
 
-/// What becomes of a plan of moves.
+/// The state of a rebalance plan.
 package enum RebalanceState: UInt8, CaseIterable, Coded {
     case running = 1
     case paused = 2
@@ -157,24 +156,24 @@ package enum RebalanceState: UInt8, CaseIterable, Coded {
     /// Every move is done or was skipped.
     case finished = 4
 
-    /// Its moves are carried out, or will be.
+    /// Whether the plan may still move replicas.
     package var isOpen: Bool { self == .running || self == .paused }
 }
 
-/// One copy of a set goes from one disk to another.
+/// The move of one replica of a set to another disk.
 package struct ReplicaMove: Hashable, Listed {
     package enum State: UInt8, CaseIterable, Coded {
         case waiting = 1
         case done = 2
-        /// The set has no copy on `from` any more, or `to` is gone: nothing to do.
+        /// The set no longer has a replica on `from`, or `to` is gone.
         case skipped = 3
     }
     package var set: SetID
-    /// The set's epoch that the plan rests on.
+    /// The epoch that the set had when the plan was made.
     package var epoch: Epoch
     package var from: DiskID
     package var to: DiskID
-    /// Stored bytes, when it was planned.
+    /// The stored bytes of the replica when the plan was made.
     package var bytes: UInt64
     package var state: State
 
@@ -194,14 +193,14 @@ package struct ReplicaMove: Hashable, Listed {
         Field(\.state))
 }
 
-/// A plan that is carried out, with how far it is.
+/// A rebalance plan that was started, with its progress.
 package struct Rebalance: Hashable, Listed {
-    /// The plan's name: any number but 0.
+    /// Never 0.
     package var id: UInt64
-    /// Of all moves together; 0: no limit but those of repairs.
+    /// The rate limit of all moves together. With 0, only the limits of repairs apply.
     package var bytesPerSecond: UInt64
     package var state: RebalanceState
-    /// 1 to `Limits.rebalanceMoves`, each set once, in their order.
+    /// From 1 to `Limits.rebalanceMoves` moves, in execution order. No set occurs twice.
     package var moves: [ReplicaMove]
 
     package init(
@@ -219,45 +218,45 @@ package struct Rebalance: Hashable, Listed {
 
 /// Why an operation was refused; nothing changed.
 package struct Refusal: Error, Hashable, Listed, CustomStringConvertible {
-    /// What is wrong; `subject` is the thing it is about.
+    /// The comment of a case says what `subject` means for it.
     package enum Cause: UInt8, CaseIterable, Coded {
         case unknownServer = 1
-        /// The subject is how many disks the sets there need elsewhere.
+        /// The subject is the number of disks that the server's sets need elsewhere.
         case tooFewDisks = 2
         /// The subject is a set.
         case holdsCopy = 3
         /// The subject is a set that changed since the plan was made.
         case stale = 4
-        /// The subject is the plan that is open.
+        /// The subject is the open plan.
         case openPlan = 5
         case unknownPlan = 6
-        /// The subject is the set of a move that makes no sense.
+        /// The subject is the set of an invalid move.
         case badMove = 7
         case emptyPlan = 8
-        /// The subject is a master that joins.
+        /// The subject is the master that is joining.
         case changeOpen = 9
-        /// The subject is the highest id that a master ever had.
+        /// The subject is the highest ID that any master has had.
         case usedMaster = 10
         case unknownMaster = 11
         /// The subject is the master that has the address.
         case usedAddress = 12
-        /// The subject is how many masters there may be.
+        /// The subject is the maximum number of masters.
         case tooManyMasters = 13
-        /// The subject is how many voters there must be.
+        /// The subject is the minimum number of voters.
         case tooFewMasters = 14
         /// The subject is a master that is down or too far behind.
         case masterBehind = 15
-        /// The subject is how many masters are up and in step.
+        /// The subject is the number of masters that are running and up to date.
         case noMajority = 16
-        /// The subject leads already.
+        /// The subject is the leader.
         case leadsAlready = 17
         case nothingToAdopt = 18
         case restoreUnfinished = 60
         /// The subject is a set that the masters do not know.
         case unknownSet = 19
-        /// The subject is a set that has another epoch by now.
+        /// The subject is a set whose epoch has changed.
         case changedSet = 20
-        /// The subject is a set that lacks copies, and the server may have one.
+        /// The subject is an under-replicated set, of which the server may have a replica.
         case mayBeNeeded = 21
         case unknownClient = 22
         case badSetting = 24
@@ -304,7 +303,7 @@ package struct Refusal: Error, Hashable, Listed, CustomStringConvertible {
     private static let removal =
         "remove files; a removed file counts until all clients have released it"
 
-    /// What is wrong and what helps, for an operator.
+    /// The cause and the remedy, for an operator.
     package var description: String {
         switch cause {
         case .unknownServer: "there is no chunk server \(subject)"

@@ -1,24 +1,24 @@
-// Why nothing goes to a disk, and why a copy is not made now: values, which masters and commands
-// exchange. The program turns them into text, in Reasons.swift.
+// The reasons why a disk receives no data, and why a replica is not being copied. The masters
+// report them to commands, and Reasons.swift turns them into text.
 
-/// Why nothing new may be placed on a disk. The raw coding is a byte.
+/// Why no new data may be placed on a disk.
 package enum DiskObstacle: UInt8, CaseIterable, Coded {
     case unknown = 1
     case serverIsDown = 2
     case hasFailed = 3
-    /// It was too slow lately (C21).
+    /// The disk is paused, because it was recently too slow (C21).
     case isGray = 4
-    /// Its server is drained.
+    /// Its server is being drained.
     case isDraining = 5
-    /// The rest is for deletes, epochs and repairs (C20).
+    /// The remaining space is reserved for deletions, epochs and repairs (C20).
     case isFull = 6
 
 }
 
-/// A disk that can't take one more copy of a set.
+/// A disk that cannot take a replica of a set.
 package struct UnfitDisk: Hashable, Listed {
     package var disk: DiskID
-    /// Nil: it is busy, or beside another copy.
+    /// Nil if the disk is busy, or shares its server with another replica.
     package var obstacle: DiskObstacle?
 
     package init(disk: DiskID, obstacle: DiskObstacle?) {
@@ -28,16 +28,16 @@ package struct UnfitDisk: Hashable, Listed {
     package static let fields = Fields(Self.init, Field(\.disk), Field(\.obstacle))
 }
 
-/// Why a set of a state that was loaded from a dump does not go on (docs/decisions/0014).
+/// Why a set stays held after a metadata restore (decision 0014).
 package enum HoldReason: Hashable, Coded {
     case notOrdered
-    /// A disk that the masters know.
+    /// A disk that the masters know has not reported yet.
     case notReported(DiskID)
-    /// A member.
+    /// This member has no replica of the set.
     case hasNoCopy(DiskID)
     case isUnknown(DiskID)
     case noSoundCopy
-    /// Nothing holds it any more: its next epoch is on its way.
+    /// The set is released, and waits only for its next epoch.
     case goesOn
 
     package func encode(into writer: inout ByteWriter) {
@@ -63,31 +63,31 @@ package enum HoldReason: Hashable, Coded {
     }
 }
 
-/// Why a copy that should be made is not being made (C19).
+/// Why a needed replica is not being copied (C19).
 package enum WaitReason: Hashable, Coded {
-    /// The set is as a dump says.
+    /// The set is held after a metadata restore.
     case held(HoldReason)
-    /// A disk knows a later epoch than the masters.
+    /// A disk has a higher epoch than the masters know.
     case frozen
     /// The primary does not serve the present epoch yet.
     case primary(DiskID)
-    /// The disk makes as many copies as it may.
+    /// The disk has reached its limit of concurrent copies.
     case busy(DiskID)
-    /// The plan's moves have copied as much as they may by now.
+    /// The rebalance plan has reached its rate limit.
     case planRate
-    /// So many seconds more for the disk that left: it may come back with its copy.
+    /// The remaining repair delay, during which the lost member may return with its replica.
     case absent(seconds: UInt32)
-    /// The disk has a copy that the masters never knew.
+    /// The disk has a replica that the masters have never recorded.
     case unseen(DiskID)
-    /// The plan's place can't be used.
+    /// The plan's target disk cannot be used.
     case place(UnfitDisk)
-    /// No other disk can take it; the first ones of them.
+    /// No disk can take the replica. The list names the first few, with their obstacles.
     case noPlace([UnfitDisk])
 
-    /// Disks that `noPlace` names.
+    /// The maximum number of disks in `noPlace`.
     package static let named = 8
 
-    /// It needs somebody, or something to change: not its turn, not a moment's patience.
+    /// Whether waiting alone does not help, so that an operator or a change of the cell is needed.
     package var isBlocked: Bool {
         switch self {
         case .primary, .busy, .planRate, .absent: false

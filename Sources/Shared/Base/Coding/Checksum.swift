@@ -1,21 +1,19 @@
-// Checksums: CRC32C (ISA-L) finds damage, SHA-256 and HMAC (libcrypto) prove identity.
+// Checksums and digests. CRC32C (ISA-L) detects corruption. SHA-256 and HMAC (libcrypto) identify
+// content and authenticate it.
 
 internal import CCrypto
 internal import CISAL
 
 /// The CRC32C of bytes.
 package struct Checksum: Hashable, Sendable {
-    /// The finished CRC.
     package let value: UInt32
-    /// A checksum that was read from somewhere.
+    /// Wraps a stored checksum.
     package init(value: UInt32) { self.value = value }
-    /// Sums bytes.
     package init(of bytes: ArraySlice<UInt8>) {
         self = bytes.withUnsafeBytes { Checksum(of: $0) }
     }
-    /// Sums bytes.
     package init(of bytes: [UInt8]) { self = bytes.withUnsafeBytes { Checksum(of: $0) } }
-    /// Sums raw memory, after bytes whose checksum is `previous`.
+    /// With `previous`, continues the checksum of the preceding bytes.
     package init(of bytes: UnsafeRawBufferPointer, after previous: Checksum? = nil) {
         guard let base = bytes.baseAddress, !bytes.isEmpty else {
             value = previous?.value ?? 0
@@ -30,15 +28,13 @@ package struct Checksum: Hashable, Sendable {
 
 /// A SHA-256 digest, or an HMAC made with it: 32 bytes.
 package struct Digest: Hashable, Sendable {
-    /// The 32 bytes.
     package let bytes: [UInt8]
 
-    /// A digest that was read from somewhere; nil unless it has 32 bytes.
+    /// Wraps a stored digest; nil unless it has 32 bytes.
     package init?(bytes: some Collection<UInt8>) {
         guard bytes.count == 32 else { return nil }
         self.bytes = Array(bytes)
     }
-    /// The SHA-256 of bytes.
     package init(sha256 message: [UInt8]) {
         bytes = [UInt8](unsafeUninitializedCapacity: 32) { buffer, count in
             let status = martlet_sha256(message, message.count, buffer.baseAddress)
@@ -46,7 +42,6 @@ package struct Digest: Hashable, Sendable {
             count = 32
         }
     }
-    /// The HMAC-SHA-256 of bytes under a key.
     package init(hmacOf message: [UInt8], key: [UInt8]) {
         bytes = [UInt8](unsafeUninitializedCapacity: 32) { buffer, count in
             let status = martlet_hmac(

@@ -1,7 +1,7 @@
-// The only coding of integers: little endian, bounds-checked. Every format is built of these.
+// The reader and the writer on which all binary formats are built. Integers are little endian.
 // Invariants:
-//  1. A reader never reads beyond its bytes, whatever the bytes say.
-//  2. A length read from the bytes is checked against a bound before anything is allocated.
+//  1. A reader never reads beyond its input, even if that is corrupt.
+//  2. A decoded length is checked against a bound before anything is allocated.
 
 /// Why bytes could not be decoded.
 package enum DecodeError: Error, Hashable, Sendable {
@@ -9,17 +9,17 @@ package enum DecodeError: Error, Hashable, Sendable {
     case truncated
     /// A count or length is above its bound.
     case oversize(count: Int, bound: Int)
-    /// A field has a value that its format does not know.
+    /// A field has a value that its format does not define.
     case invalid(field: StaticName, value: UInt64)
     /// Bytes are left over after the value.
     case trailing(count: Int)
-    /// A checksum does not fit.
+    /// A checksum does not match.
     case checksum(StaticName)
-    /// Magic or version of a format that this release does not read.
+    /// This release does not support the format's magic number or version.
     case version(StaticName, found: UInt64)
 }
 
-/// The name of a field or format in an error: a literal.
+/// The name of a field or a format in an error. It must be a literal.
 package struct StaticName: Hashable, Sendable, ExpressibleByStringLiteral, CustomStringConvertible {
     private let text: StaticString
     package init(stringLiteral value: StaticString) { text = value }
@@ -34,25 +34,24 @@ package struct StaticName: Hashable, Sendable, ExpressibleByStringLiteral, Custo
 package struct ByteWriter: Sendable {
     private static var largestRoom: Int { 1_024 }
 
-    /// The written bytes, followed by room. Storing into it is cheaper than appending to an array.
+    /// The written bytes, followed by spare room. Storing into that is cheaper than appending.
     private var storage: [UInt8]
     /// How many bytes were written.
     package private(set) var count = 0
 
-    /// An empty writer with room for so many bytes.
     package init(capacity: Int = 0) {
         // `Array(repeating:count:)` would look up the type of its storage each time.
         storage = Array(repeatElement(0, count: capacity <= Self.largestRoom ? capacity : 0))
         if capacity > Self.largestRoom { storage.reserveCapacity(capacity) }
     }
-    /// All that was written, without a copy.
+    /// The written bytes, without a copy.
     package var bytes: [UInt8] {
         mutating get {
             trim()
             return storage
         }
     }
-    /// Reads all that was written. Unlike `bytes`, this keeps the room for further writes.
+    /// Lends the written bytes to `body`. Unlike `bytes`, this keeps the room for further writes.
     package func withBytes<Result>(_ body: (UnsafeRawBufferPointer) -> Result) -> Result {
         storage.withUnsafeBytes { body(UnsafeRawBufferPointer(rebasing: $0[..<count])) }
     }
@@ -98,8 +97,8 @@ package struct ByteWriter: Sendable {
     @inline(never) private mutating func grow(by value: UInt64, size: Int) {
         withUnsafeBytes(of: value.littleEndian) { grow(by: .init(rebasing: $0[..<size])) }
     }
-    /// Writes an integer in as few bytes as it needs, 1 to 10: 7 bits in each, the lowest first,
-    /// and the top bit where more follow (LEB128).
+    /// Writes an integer as LEB128, in 1 to 10 bytes. Each byte holds 7 bits, the lowest first. Its
+    /// top bit is set if more bytes follow.
     package mutating func writeVarint(_ value: UInt64) {
         var rest = value
         while rest >= 0x80 {
@@ -116,20 +115,17 @@ package struct ByteWriter: Sendable {
             for value in values { write(value) }
         #endif
     }
-    /// Writes the integer of a name.
     package mutating func write<Value: Identifier>(_ value: Value) where Value.RawValue == UInt64 {
         write(value.rawValue)
     }
-    /// Writes the integer of a name.
     package mutating func write(_ value: some Identifier) { write(value.rawValue) }
     /// Writes 0 or 1 as one byte.
     package mutating func write(_ value: Bool) { write(value ? 1 as UInt8 : 0) }
-    /// Writes both halves of a cell's name.
     package mutating func write(_ value: CellID) {
         write(value.high)
         write(value.low)
     }
-    /// Writes the three parts of a chunk's name: 16 bytes.
+    /// Writes 16 bytes.
     package mutating func write(_ value: ChunkID) {
         write(value.inode)
         write(value.index)
@@ -179,7 +175,6 @@ package struct ByteWriter: Sendable {
         write(value != nil)
         if let value { each(&self, value) }
     }
-    /// Writes so many zeros.
     package mutating func appendZeros(_ count: Int) {
         trim()
         storage.append(contentsOf: repeatElement(0, count: count))
@@ -190,7 +185,7 @@ package struct ByteWriter: Sendable {
         let rest = count % alignment
         if rest != 0 { appendZeros(alignment - rest) }
     }
-    /// Replaces four bytes that were written before, at `offset`.
+    /// Overwrites four bytes at `offset`.
     package mutating func patch(_ value: UInt32, at offset: Int) {
         precondition(offset + 4 <= count, "a patch beyond the written bytes")
         withUnsafeBytes(of: value.littleEndian) { raw in
@@ -208,21 +203,18 @@ package struct ByteWriter: Sendable {
     }
 }
 
-/// Takes values from bytes, front to back.
+/// Decodes values from bytes, in order.
 package struct ByteReader {
     let bytes: ArraySlice<UInt8>
-    /// Index of the next byte in the array below `bytes`.
+    /// The index of the next byte in `bytes`, whose indices need not start at 0.
     var position: Int
 
-    /// Reads a slice from its front.
     package init(_ bytes: ArraySlice<UInt8>) {
         self.bytes = bytes
         position = bytes.startIndex
     }
-    /// Reads an array from its front.
     package init(_ bytes: [UInt8]) { self.init(bytes[...]) }
 
-    /// How many bytes are left.
     package var remaining: Int { bytes.endIndex - position }
 
     /// Reads an integer, little endian.
@@ -244,15 +236,14 @@ package struct ByteReader {
     package mutating func read(_ type: Int64.Type = Int64.self) throws(DecodeError) -> Int64 {
         try take(integer: type)
     }
-    /// Reads an integer that was written by `writeVarint`; one in more bytes than it needs is an
-    /// error.
+    /// Reads a LEB128 integer. An encoding with more bytes than necessary is an error.
     package mutating func readVarint() throws(DecodeError) -> UInt64 {
         var value: UInt64 = 0
         var shift: UInt64 = 0
         while position < bytes.endIndex {
             let byte = bytes[position]
             position += 1
-            // The tenth has one bit.
+            // The tenth byte holds only one bit.
             guard shift < 63 || byte <= 1, byte != 0 || shift == 0 else {
                 throw .invalid(field: "varint", value: UInt64(byte))
             }
@@ -262,7 +253,7 @@ package struct ByteReader {
         }
         throw .truncated
     }
-    /// Reads so many integers, little endian.
+    /// Reads `count` integers, little endian.
     package mutating func readIntegers(_ count: Int) throws(DecodeError) -> [UInt32] {
         let size = MemoryLayout<UInt32>.size
         guard count >= 0, remaining / size >= count else { throw .truncated }
@@ -290,13 +281,11 @@ package struct ByteReader {
             Value(littleEndian: $0.loadUnaligned(fromByteOffset: start, as: Value.self))
         }
     }
-    /// Reads a name.
     package mutating func read<Value: Identifier>(
         _ type: Value.Type = Value.self
     ) throws(DecodeError) -> Value where Value.RawValue == UInt64 {
         Value(rawValue: try take(integer: UInt64.self))
     }
-    /// Reads a name.
     package mutating func read<Value: Identifier>(
         _ type: Value.Type = Value.self
     ) throws(DecodeError) -> Value { Value(rawValue: try read(Value.RawValue.self)) }
@@ -314,29 +303,26 @@ package struct ByteReader {
         if let value = Value(rawValue: raw) { return value }
         throw .invalid(field: field, value: UInt64(raw))
     }
-    /// Reads the name of a cell.
     package mutating func readCell() throws(DecodeError) -> CellID {
         CellID(high: try read(), low: try read())
     }
-    /// Reads the name of a chunk.
     package mutating func readChunk() throws(DecodeError) -> ChunkID {
         ChunkID(inode: try read(), index: try read(), version: try read())
     }
-    /// Reads a time.
     package mutating func readTimestamp() throws(DecodeError) -> Timestamp {
         Timestamp(nanoseconds: try read())
     }
-    /// Takes so many bytes, sharing their memory.
+    /// Returns the next `count` bytes, without a copy.
     package mutating func take(_ count: Int) throws(DecodeError) -> ArraySlice<UInt8> {
         guard count >= 0, remaining >= count else { throw .truncated }
         defer { position += count }
         return bytes[position..<position + count]
     }
-    /// Reads a length (32 bit, at most `bound`) and takes so many bytes.
+    /// Reads a length (32 bit) of at most `bound`, and returns that many bytes without a copy.
     package mutating func readBytes(bound: Int) throws(DecodeError) -> ArraySlice<UInt8> {
         try take(try readCount(bound: bound))
     }
-    /// The same, but copies the bytes.
+    /// Like `readBytes`, but copies the bytes.
     package mutating func readArray(bound: Int) throws(DecodeError) -> [UInt8] {
         let count = try readCount(bound: bound)
         guard count > 0 else { return [] }
@@ -346,7 +332,7 @@ package struct ByteReader {
             Array(UnsafeBufferPointer(rebasing: $0[start..<start + count]))
         }
     }
-    /// Reads a text of at most `bound` bytes; bad UTF-8 is an error.
+    /// Reads a text of at most `bound` bytes. Invalid UTF-8 is an error.
     package mutating func readString(bound: Int) throws(DecodeError) -> String {
         let raw = try readBytes(bound: bound)
         guard let text = String(validating: raw, as: UTF8.self) else {
@@ -360,7 +346,7 @@ package struct ByteReader {
         guard count <= bound else { throw .oversize(count: count, bound: bound) }
         return count
     }
-    /// Reads a count of at most `bound` and so many elements.
+    /// Reads a count of at most `bound`, and then the elements.
     package mutating func readList<Item>(
         bound: Int, _ each: (inout ByteReader) throws(DecodeError) -> Item
     ) throws(DecodeError) -> [Item] {
@@ -374,7 +360,7 @@ package struct ByteReader {
     package mutating func readOptional<Value>(
         _ each: (inout ByteReader) throws(DecodeError) -> Value
     ) throws(DecodeError) -> Value? { try readBool() ? try each(&self) : nil }
-    /// Refuses bytes that are left over.
+    /// Throws if any bytes are left.
     package func finish() throws(DecodeError) {
         guard remaining == 0 else { throw .trailing(count: remaining) }
     }

@@ -1,15 +1,15 @@
-// What is written field after field, said once: the coder, the decoder, its row in FORMATS.md and,
-// by its shape, the random bytes of the tests all follow from one list.
+// Declarative coding. A type lists its fields once. Its encoder, its decoder, its row in FORMATS.md
+// and the random samples of the tests all derive from that list.
 //
-// Each field costs a call through a closure. What travels with every read, write or change of a
-// name is coded by hand.
+// Each field costs a call through a closure. Messages that accompany every read, write or change of
+// a name are therefore coded by hand.
 
 package protocol Coded: Sendable {
     func encode(into writer: inout ByteWriter)
     init(from reader: inout ByteReader) throws(DecodeError)
 }
 
-/// What is coded by the list of its fields.
+/// A type whose coding derives from the list of its fields.
 package protocol Listed: Coded {
     static var fields: Fields<Self> { get }
 }
@@ -20,18 +20,18 @@ extension Listed {
     }
 }
 
-/// How a value lies in bytes; its description is that of FORMATS.md.
+/// The binary layout of a value. Its description uses the notation of FORMATS.md.
 package indirect enum Shape: Hashable, Sendable, CustomStringConvertible {
     /// Little endian.
     case integer(bits: Int)
     /// 0 or 1.
     case flag
-    /// One byte, which is one of these.
+    /// One byte with one of these values.
     case code([UInt8])
     case text(atMost: Int)
     case list(Shape, atMost: Int)
     case optional(Shape)
-    /// Fields in their order, which FORMATS.md has in a row of that name.
+    /// A sequence of fields. FORMATS.md has a row with this name.
     case row(String, [Part])
     /// Coded by hand, and described by this name.
     case other(String)
@@ -76,11 +76,11 @@ extension Coder where Value: FixedWidthInteger & Sendable {
     }
 }
 extension Coder where Value: Identifier {
-    /// The integer of a name.
+    /// The raw value of an identifier.
     package static var id: Coder { itself(.integer(bits: Value.RawValue.bitWidth)) }
 }
 extension Coder where Value: RawRepresentable & CaseIterable & Sendable, Value.RawValue == UInt8 {
-    /// The number of a case.
+    /// The raw value of an enumeration.
     package static var code: Coder {
         Coder(
             shape: .code(Value.allCases.map(\.rawValue)), write: { $0.write($1.rawValue) },
@@ -111,7 +111,7 @@ extension Coder<Bool> {
     package static var flag: Coder { itself(.flag) }
 }
 extension Coder<String> {
-    /// `bound`: in bytes of UTF-8.
+    /// `bound` counts bytes of UTF-8.
     package static func text(atMost bound: Int) -> Coder {
         Coder(
             shape: .text(atMost: bound), write: { $0.write($1) },
@@ -119,7 +119,7 @@ extension Coder<String> {
     }
 }
 extension Coder where Value: Coded {
-    /// `name`: where FORMATS.md describes it.
+    /// `name` is the entry of FORMATS.md that describes the value.
     package static func other(_ name: String) -> Coder { itself(.other(name)) }
     fileprivate static func itself(_ shape: Shape) -> Coder {
         Coder(
@@ -154,7 +154,7 @@ package struct Field<Owner, Value>: Sendable {
     let value: @Sendable (Owner) -> Value
     let coder: Coder<Value>
 
-    /// `name`: as FORMATS.md calls it.
+    /// `name` is the field's name in FORMATS.md.
     package init(
         _ name: String, _ value: @escaping @Sendable (Owner) -> Value, _ coder: Coder<Value>
     ) {

@@ -1,16 +1,15 @@
-// Sizes as people type them.
+// Parses the sizes that users type, such as `1.5G`.
 
-/// A number of bytes, read from a text.
 package struct ByteSize: Hashable, Sendable {
     package var bytes: Int
 
-    /// Why a text is no size, and what one looks like.
+    /// Why a text is not a valid size.
     package struct Problem: Error, Hashable, Sendable, CustomStringConvertible {
         package var description: String
     }
 
-    /// Reads `4096`, `10g`, `1.5GiB` (binary) or `10GB` (decimal), in any case; a part of a byte
-    /// is left out.
+    /// Reads `4096`, `10g`, `1.5GiB` (binary) or `10GB` (decimal), in any letter case. It rounds
+    /// down to whole bytes.
     package init(_ text: String) throws(Problem) {
         let bytes = Array(text.utf8)
         let whole = bytes.prefix { Self.isDigit($0) }
@@ -42,7 +41,7 @@ package struct ByteSize: Hashable, Sendable {
 
     private static func isDigit(_ byte: UInt8) -> Bool { (0x30...0x39).contains(byte) }
 
-    /// The bytes of a unit; nil: there is none of this name.
+    /// The number of bytes in a unit; nil for an unknown unit.
     private static func factor(_ unit: String) -> Int? {
         let letters = Array(unit.lowercased().utf8)
         guard let first = letters.first, letters != [UInt8(ascii: "b")] else { return 1 }
@@ -56,7 +55,7 @@ package struct ByteSize: Hashable, Sendable {
         return (0...power).reduce(1) { product, _ in product * base }
     }
 
-    /// `whole.fraction` times a factor, cut to whole bytes; nil if it is too much.
+    /// `whole.fraction` times a factor, rounded down; nil on overflow.
     private static func product(
         _ whole: ArraySlice<UInt8>, _ fraction: ArraySlice<UInt8>, _ factor: Int
     ) -> Int? {

@@ -1,10 +1,10 @@
-// The names of things. Each is a type of its own, so that no bare integer crosses a module.
-// Invariant: an identity is never reissued (S8).
+// Identifiers. Each has its own type, so that no bare integer crosses a module boundary.
+// Invariant: an identity is never reused (S8).
 
-/// A name made of one unsigned integer.
+/// An identifier that consists of one unsigned integer.
 package protocol Identifier: RawRepresentable, Hashable, Comparable, Coded, CustomStringConvertible
 where RawValue: FixedWidthInteger & UnsignedInteger & Sendable {
-    /// Makes the name of any value; none is invalid by itself.
+    /// Every raw value is valid.
     init(rawValue: RawValue)
 }
 
@@ -22,11 +22,9 @@ extension Identifier {
     package var description: String { String(rawValue) }
 }
 
-/// One installation of Martlet: 128 random bits, made by `init` or `up`.
+/// Identifies a cell: 128 random bits, chosen by `init` or `up`.
 package struct CellID: Hashable, Sendable, CustomStringConvertible {
-    /// The upper 64 bits.
     package let high: UInt64
-    /// The lower 64 bits.
     package let low: UInt64
     package init(high: UInt64, low: UInt64) {
         self.high = high
@@ -49,55 +47,55 @@ package struct CellID: Hashable, Sendable, CustomStringConvertible {
     }
 }
 
-/// A master, 1 to 65,535; named by the operator, unique in its cell.
+/// Identifies a master within its cell. The operator chooses it, from 1 to 65,535.
 package struct MasterID: Identifier {
     package let rawValue: UInt16
     package init(rawValue: UInt16) { self.rawValue = rawValue }
 }
 
-/// A disk of a chunk server, as others reach it: each disk has a loop, an address and an id of its
-/// own (docs/decisions/0005). The lower 58 bits name the server process: random, made at its first
-/// start, kept in its folder; its disks differ in the upper six.
+/// Identifies the endpoint that serves one disk of a chunk server. Each disk has its own event
+/// loop, address and ID (decision 0005). The lower 58 bits identify the process. They are chosen at
+/// random at its first start, and kept in its folder. The upper six bits distinguish its disks.
 package struct ServerID: Identifier {
-    /// Disks of one process.
+    /// The maximum number of disks of one process.
     package static let disks = 64
     package let rawValue: UInt64
     package init(rawValue: UInt64) { self.rawValue = rawValue }
 
-    /// The same for all disks of one process: they end together.
+    /// The failure domain: it is equal for all disks of one process.
     package var unit: UInt64 { rawValue & (1 << 58 - 1) }
-    /// The id of one of the disks of the process whose first one has this id.
+    /// The ID of another disk of the process. `self` must be the ID of its first disk.
     package func disk(_ number: Int) -> ServerID {
         precondition((0..<Self.disks).contains(number), "a server has 64 disks at most")
         return ServerID(rawValue: rawValue ^ UInt64(number) << 58)
     }
-    /// Which disk of this process another id is; nil: it is another process's.
+    /// The inverse of `disk(_:)`; nil if `other` belongs to another process.
     package func number(of other: ServerID) -> Int? {
         unit == other.unit ? Int((rawValue ^ other.rawValue) >> 58) : nil
     }
 }
 
-/// A disk of a chunk server or of a master: random, in its superblock. Members of a replica set
-/// are disks.
+/// Identifies a disk of a chunk server or of a master. It is random, and stored in the superblock.
+/// The members of a replica set are disks.
 package struct DiskID: Identifier {
     package let rawValue: UInt64
     package init(rawValue: UInt64) { self.rawValue = rawValue }
 }
 
-/// A run of a disk; a restart is a new one (C10). How many times the disk has been started, above
-/// 16 bits that differ from run to run: so a run of an old image of a disk is known from one of
-/// the disk, also where both were started as often (S8).
+/// Identifies one run of a disk, from a start to a stop (C10). The upper bits count the starts, and
+/// the lower 16 bits differ from run to run. These distinguish a disk from an old image of it, even
+/// if both were started equally often (S8).
 package struct Incarnation: Identifier {
     package let rawValue: UInt64
     package init(rawValue: UInt64) { self.rawValue = rawValue }
 
-    /// How many times the disk has been started; 0: an earlier release did, and only counted.
+    /// The number of starts. It is 0 for the plain counter that an earlier release wrote.
     private var starts: UInt64 { rawValue >> 16 }
-    /// The run that begins now; `salt`: a number that other runs don't have.
+    /// The next incarnation. `salt` must differ from that of other runs.
     package func next(salt: UInt64) -> Incarnation {
         Incarnation(rawValue: (starts + 1) << 16 | salt & 0xFFFF)
     }
-    /// Whether it is a later run of the same disk.
+    /// Whether this is a later run than `other` of the same disk.
     package func follows(_ other: Incarnation) -> Bool {
         self > other && (starts > other.starts || starts == 0)
     }
@@ -110,7 +108,7 @@ package struct SetID: Identifier {
     package static let none = SetID(rawValue: 0)
 }
 
-/// The configuration number of a replica set; raised only through the Paxos log (C1).
+/// The configuration number of a replica set. Only the masters' log raises it (C1).
 package struct Epoch: Identifier {
     package let rawValue: UInt64
     package init(rawValue: UInt64) { self.rawValue = rawValue }
@@ -119,7 +117,7 @@ package struct Epoch: Identifier {
     package var next: Epoch { Epoch(rawValue: rawValue + 1) }
 }
 
-/// A record's number in its replica set: 1, 2, 3 … without gaps (C4). 0: nothing yet.
+/// The number of a record in its replica set. Records are numbered consecutively from 1 (C4).
 package struct RecordNumber: Identifier {
     package let rawValue: UInt64
     package init(rawValue: UInt64) { self.rawValue = rawValue }
@@ -128,7 +126,8 @@ package struct RecordNumber: Identifier {
     package var next: RecordNumber { RecordNumber(rawValue: rawValue + 1) }
 }
 
-/// An inode: generation (24 bit) above slot (40 bit); never reissued. The root is slot 1.
+/// An inode number: a generation of 24 bits above a slot of 40 bits. It is never reused. The root
+/// has slot 1.
 package struct InodeID: Identifier {
     package let rawValue: UInt64
     package init(rawValue: UInt64) { self.rawValue = rawValue }
@@ -137,27 +136,25 @@ package struct InodeID: Identifier {
         precondition(slot < 1 << 40 && generation < 1 << 24, "inode id out of range")
         rawValue = UInt64(generation) << 40 | slot
     }
-    /// The place in the inode table.
+    /// The index in the inode table.
     package var slot: UInt64 { rawValue & (1 << 40 - 1) }
     /// How many inodes had this slot before.
     package var generation: UInt32 { UInt32(rawValue >> 40) }
     package static let root = InodeID(slot: 1, generation: 0)
 }
 
-/// 64 MiB of one file. `version` is raised when a truncation drops the chunk and it is written
-/// again; clones will use it too.
+/// Identifies 64 MiB of one file.
 package struct ChunkID: Hashable, Comparable, Sendable, CustomStringConvertible {
     package let inode: InodeID
-    /// Which 64 MiB of the file, from 0.
+    /// The chunk's position in the file, from 0.
     package let index: UInt32
-    /// Which content of that place.
+    /// Distinguishes successive chunks at one position, as after a truncation and a new write.
     package let version: UInt32
     package init(inode: InodeID, index: UInt32, version: UInt32) {
         self.inode = inode
         self.index = index
         self.version = version
     }
-    /// By file, then place, then version.
     package static func < (left: ChunkID, right: ChunkID) -> Bool {
         (left.inode, left.index, left.version) < (right.inode, right.index, right.version)
     }
@@ -169,7 +166,7 @@ package struct ChunkID: Hashable, Comparable, Sendable, CustomStringConvertible 
 package struct SessionID: Identifier {
     package let rawValue: UInt64
     package init(rawValue: UInt64) { self.rawValue = rawValue }
-    /// No session: requests that change nothing need none.
+    /// Read-only requests need no session.
     package static let none = SessionID(rawValue: 0)
 }
 
@@ -180,7 +177,7 @@ package struct RequestNumber: Identifier {
     package var next: RequestNumber { RequestNumber(rawValue: rawValue + 1) }
 }
 
-/// A place in the Paxos log: 1, 2, 3 … without gaps. 0: before the first.
+/// A position in the Paxos log. Entries are numbered consecutively from 1.
 package struct Slot: Identifier {
     package let rawValue: UInt64
     package init(rawValue: UInt64) { self.rawValue = rawValue }
@@ -189,7 +186,7 @@ package struct Slot: Identifier {
     package var next: Slot { Slot(rawValue: rawValue + 1) }
 }
 
-/// The number of a record in the log of one disk: 1, 2, 3 …; never reused.
+/// The number of a record in the log of one disk. It counts from 1, and is never reused.
 package struct LogNumber: Identifier {
     package let rawValue: UInt64
     package init(rawValue: UInt64) { self.rawValue = rawValue }

@@ -12,7 +12,7 @@ package indirect enum JSON: Sendable {
     case bool(Bool)
     case null
 
-    /// The field of an object; nil if it has none or is no object.
+    /// The field of an object; nil if the field is missing, or if this is not an object.
     package subscript(_ name: String) -> JSON? {
         guard case .object(let fields) = self else { return nil }
         return fields.first { $0.0 == name }?.1
@@ -81,7 +81,8 @@ package indirect enum JSON: Sendable {
             case _ where scalar.value < 0x20 || scalar.value == 0x7F:
                 output += escape(UInt16(scalar.value))
             case _ where scalar.nameByte != nil:
-                // A control character of a name is one in JSON; other bytes are no text there.
+                // A name's control characters use JSON's escapes. Invalid bytes become surrogate
+                // pairs.
                 let byte = UInt16(scalar.nameByte ?? 0)
                 output += byte < 0x80 ? escape(byte) : escape(0xDBF7) + escape(0xDC00 + byte)
             default: output.unicodeScalars.append(scalar)

@@ -1,9 +1,9 @@
-// Every bound in the system (S10) and how they relate; BaseTests check the relations.
+// All bounds of the system (S10). BaseTests checks the relations between them.
 
-/// The bounds of sizes, counts and times. Sizes in bytes.
+/// Bounds on sizes, counts and times. Sizes are in bytes.
 package enum Limits {
     // Files
-    /// The unit that is summed: content CRCs are per page.
+    /// The unit of content checksums.
     package static let page = 4 << 10
     /// The unit of compression; a record lies within one block.
     package static let block = 64 << 10
@@ -24,19 +24,19 @@ package enum Limits {
     package static let attributeValue = 64 << 10
     /// All names and values of the extended attributes of one inode.
     package static let attributesPerInode = 256 << 10
-    /// Bytes of what a client says of itself.
+    /// The length of a client's label.
     package static let label = 4_096
-    /// Clients in one answer.
+    /// Clients in one reply.
     package static let clientPage = 128
-    /// Directories that one session has for itself (K1).
+    /// Directories that are delegated to one session (K1).
     package static let rights = 16_384
-    /// Files and directories that a client knows by itself, about.
+    /// The approximate number of inodes that a client caches under delegations.
     package static let heldInodes = 1 << 18
-    /// Directories that one session reads from copies (K17).
+    /// Directory leases of one session (K17).
     package static let copies = 4_096
-    /// Copies are relied on for so long after the question that the leader answered last.
+    /// The term of a directory lease. It counts from when the client sent its last answered poll.
     package static let shareTerm = Interval.seconds(2)
-    /// Who has copies is answered within this.
+    /// The leader answers the poll of a client with directory leases within this time.
     package static let sharePark = shareTerm * 3 / 10
     /// The largest directory that a lease or a delegation transfers whole.
     package static let heldNames = 16_384
@@ -49,32 +49,32 @@ package enum Limits {
     package static let kernelTTL = Interval.seconds(1)
     /// The leader parks a conflicting request for at most this long, and then asks for a retry.
     package static let requestPark = Interval.milliseconds(500)
-    /// Changes that one journal entry of a session tells, and their bytes, about.
+    /// The changes in one journal batch of a session, and their approximate size.
     package static let journalBatch = 1_024
     package static let journalBytes = 128 << 10
-    /// Changes of a client that the masters do not know; then it waits.
+    /// The uncommitted changes of a client. Further changes wait.
     package static let journalLength = 4_096
-    /// Inodes that one session has reserved, and sets for their content.
+    /// The inodes that one session has reserved, and the sets for their content.
     package static let reservedInodes = 4_096
     package static let reservedSets = 16
-    /// What a journal says of its time is not further ahead of the log's.
+    /// The time of a journaled change may be at most this far ahead of the log time.
     package static let journalDrift = Interval.seconds(60)
     /// Wall clocks that differ by at most this much agree. It covers the age of a host's report.
     package static let clockTolerance = Interval.seconds(10)
-    /// Unconfirmed cuts of one file; then Truncate waits.
+    /// The pending truncations of one file. A further truncation waits.
     package static let cuts = 4
     package static let chunksPerAllocation = 16
 
     /// Locks of one file, and of one session (K8).
     package static let locksPerFile = 4_096
     package static let locksPerSession = 65_536
-    /// Inodes in one change that tells when they were read.
+    /// Inodes in one update of access times.
     package static let accesses = 4_096
     /// Ranges that one change unlocks.
     package static let unlocks = 1_024
-    /// Who waits for a lock is answered within this; below `requestTimeout`.
+    /// The leader answers a waiting lock request within this time, which is below `requestTimeout`.
     package static let lockPark = Interval.seconds(1)
-    /// Who may ask for a lock now has so long before the next one may.
+    /// A waiter whose turn has come has this long to request the lock, before the next one may.
     package static let lockTurn = Interval.milliseconds(250)
 
     // Volumes
@@ -107,15 +107,15 @@ package enum Limits {
     // Replica sets
     /// Members of a set.
     package static let members = 9
-    /// Stored bytes after which a set takes no new chunks: 4 GiB.
+    /// A set with this many stored bytes takes no new chunks.
     package static let setStored: UInt64 = 4 << 30
-    /// Chunks after which a set takes no new ones.
+    /// A set with this many chunks takes no new ones.
     package static let setChunks = 1 << 20
-    /// Files of which one extend tells.
+    /// Files in one `extend`.
     package static let extendedFiles = 64
-    /// Open files of which a client tells a new leader at once.
+    /// Open files in one of a client's reports to a new leader.
     package static let openFiles = 8_192
-    /// Sets whose numbers one extend announces.
+    /// Sets whose record numbers one `extend` reports.
     package static let setNumbers = 4_096
     /// Open sets the leader keeps per disk.
     package static let openSetsPerDisk = 4
@@ -123,35 +123,35 @@ package enum Limits {
     package static let preparedRecords = 1_024
     /// Bytes prepared but not committed in one set and by one client (C4).
     package static let preparedBytes = 16 << 20
-    /// Remembered writes of one session in one set (C15).
+    /// The writes of one session that a set remembers, to suppress duplicates (C15).
     package static let duplicatesPerSession = 1_024
-    /// Bytes of prepares without an answer from one disk to one other server.
+    /// The bytes of unacknowledged prepares from one disk to another server.
     package static let prepareCredit = 32 << 20
-    /// A message between replicas that may have been lost is sent again after this.
+    /// The retransmission timeout between replicas.
     package static let replicaRetry = Interval.milliseconds(200)
-    /// Beacons to a member that does not answer come no rarer than this.
+    /// The longest interval between beacons to a silent member.
     package static let silentBeacon = Interval.milliseconds(500)
-    /// A damaged record is asked for again after this.
+    /// The retry interval for fetching a damaged record.
     package static let repairRetry = Interval.milliseconds(500)
-    /// A primary's lease on its backups, counted from when it asked (C11).
+    /// The term of a primary's read lease. It counts from when the primary sent the request (C11).
     package static let lease = Interval.seconds(2)
     /// How long a backup honours a read lease, from the arrival of the request. It can serve as the
     /// primary only after that time (C11).
     package static let leaseWait = Interval.seconds(3)
-    /// Without a read for so long a primary lets its lease run out.
+    /// A primary stops renewing its lease after this time without a read.
     package static let leaseIdle = Interval.seconds(2)
     /// At each multiple of this time, primaries renew their leases and announce their last commits.
     package static let leaseBeacon = Interval.milliseconds(250)
-    /// A member that owes its primary an answer for so long is said to be silent (C7).
+    /// A primary reports a member as silent if a reply is outstanding for this long (C7).
     package static let memberSilence = Interval.seconds(1)
-    /// A member that takes longer than this until a record is on its disk delays writes (C21).
+    /// A member is slow if it takes longer than this to store a record (C21).
     package static let slowAnswer = Interval.seconds(1)
-    /// The slowest answer is looked for in windows of this length.
+    /// The window in which a primary measures each member's slowest reply.
     package static let slowWindow = Interval.milliseconds(1_500)
-    /// So many slow windows in a row make a disk gray.
+    /// A disk is paused (gray) after this many slow windows in a row.
     package static let slowWindows = 3
-    /// A gray disk gets nothing new for so long; twice as long when it was gray before, up to so
-    /// many times.
+    /// A paused disk receives no new data for this time. Each further pause doubles it, at most
+    /// `grayDoublings` times.
     package static let grayPause = Interval.seconds(60)
     package static let grayDoublings = 6
     /// Records of one set that are loaded, fetched or repaired at once.
@@ -168,25 +168,24 @@ package enum Limits {
     package static let largePayload = 16 << 10
     /// Head of a frame: the coded message without its payload.
     package static let frameHead = 1 << 20
-    /// Client bytes a server holds before it stops reading from clients.
+    /// A server stops reading from clients while it holds this many of their bytes.
     package static let clientBudget = 256 << 20
-    /// Requests of one connection without an answer.
+    /// Outstanding requests of one connection.
     package static let requestsPerConnection = 4_096
     /// Connections that a listener serves: two for each of 3,000 mounts, and 2,000 for its peers.
     package static let connections = 8_192
-    /// Bytes that wait to be sent to one peer; what comes on top is dropped or refused.
+    /// The bytes that may wait to be sent to one peer. Further ones are dropped or refused.
     package static let unsentBytes = 64 << 20
-    /// Head of a frame before the handshake is over.
+    /// The head of a frame during the handshake.
     package static let handshakeHead = 4 << 10
 
     // The log of a disk
-    /// A segment.
     package static let segment = 256 << 20
-    /// Records start at multiples of it.
+    /// Records start at multiples of this.
     package static let recordAlignment = 64
     /// The smallest unit of direct I/O. Large payloads start at multiples of it in a segment.
     package static let sector = 512
-    /// Groups start at multiples of it.
+    /// Groups start at multiples of this.
     package static let groupAlignment = 4 << 10
     /// Bytes of records in one group.
     package static let group = 4 << 20
@@ -198,153 +197,153 @@ package enum Limits {
     package static let recordPayload = 1 << 20
     /// An idle log marks its last group as synced after this.
     package static let markDelay = Interval.milliseconds(250)
-    /// Bytes of memory that the index of a disk may take (decision 0021).
+    /// The memory for the index of a disk (decision 0021).
     package static let indexMemory = 1 << 30
-    /// Within it a scrub reads everything on a disk once (C18): 14 days.
+    /// A scrub reads the whole disk once in this period (C18).
     package static let scrubPeriod = Interval.seconds(14 * 86_400)
-    /// Bytes that a scrub reads in a second, at most.
+    /// The maximum bytes per second of a scrub.
     package static let scrubRate: UInt64 = 20 << 20
-    /// Zeros that a log keeps written ahead of itself.
+    /// The zeros that a log keeps written ahead of its end.
     package static let prewritten = 32 << 20
-    /// The pause between two writes of them in a quiet log.
+    /// The pause between two writes of these zeros in an idle log.
     package static let prewritePause = Interval.milliseconds(20)
     /// Damaged records of a disk that one report names.
     package static let damagedPlaces = 16
-    /// A disk on which so many records were ever found damaged is drained (decision 0016).
+    /// A disk is drained once this many damaged records have been found on it (decision 0016).
     package static let wornRecords: UInt64 = 100
-    /// The cleaner works while less than this part of a disk can be appended to, in percent.
+    /// The cleaner runs while less than this percentage of a disk is free for appends.
     package static let cleaningPercent = 3
-    /// A block is folded that has more runs than this: extents that don't touch.
+    /// A block is compacted if it has more runs than this. A run consists of adjoining extents.
     package static let foldRuns = 8
-    /// Or more extents.
+    /// A block is also compacted if it has more extents than this.
     package static let foldRecords = 64
-    /// Or more than this, and they cover the whole block.
+    /// A block that its extents cover completely is compacted if it has more than this many.
     package static let foldFull = 4
-    /// Segments that a new disk of a chunk server has room for: with fewer the cleaner has none to
-    /// work with.
+    /// A new disk of a chunk server must have room for this many segments, so that the cleaner can
+    /// work.
     package static let leastSegments = 6
-    /// Part of a disk that only deletes, epochs and repairs may use, in percent (C20).
+    /// The percentage of a disk that only deletions, epochs and repairs may use (C20).
     package static let reservePercent = 5
-    /// A disk that is fuller is worth a warning, in percent.
+    /// A disk that is fuller than this percentage causes a warning.
     package static let nearlyFullPercent = 85
 
     // Masters
-    /// Undecided entries (M19).
+    /// The leader's log entries that are not yet chosen (M19).
     package static let undecidedEntries = 1_024
-    /// Undecided bytes (M19).
+    /// The bytes of these entries (M19).
     package static let undecidedBytes = 64 << 20
-    /// Commands of one entry and their bytes (M7).
+    /// The bytes of the commands in one entry (M7).
     package static let entry = 256 << 10
-    /// Bodies of entries in one message between masters.
+    /// The bytes of entries in one message between masters.
     package static let paxosPage = 512 << 10
-    /// Bytes on their way to one follower that it has not acknowledged.
+    /// The unacknowledged bytes in flight to one follower.
     package static let paxosInFlight = 4 << 20
-    /// Bytes of one block of a checkpoint: it lies in 1 MiB of its file, behind a header.
+    /// One block of a checkpoint. With its header, it takes 1 MiB of the file.
     package static let checkpointBlock = (1 << 20) - 64
-    /// Items of a checkpoint that one turn encodes: well below a millisecond.
+    /// The checkpoint items that one turn encodes. They take well below a millisecond.
     package static let checkpointItems = 1_024
     /// A checkpoint needs at least this many log entries, or `checkpointBytes` of them (M16).
     package static let checkpointEntries: UInt64 = 100_000
     package static let checkpointBytes: UInt64 = 64 << 20
     /// The most bytes of entries between two checkpoints while a master lacks space or memory.
     package static let checkpointMost: UInt64 = 256 << 20
-    /// A page of a checkpoint that was asked of another master, and did not come within this, is
-    /// asked of the next.
+    /// After this time without a reply, a master requests a checkpoint page from the next peer.
     package static let checkpointRetry = Interval.milliseconds(500)
-    /// Waiting reads of a leader (S10).
+    /// The reads that may wait at a leader (S10).
     package static let waitingReads = 16_384
     /// Masters of a cell, a learner included.
     package static let masters = 15
-    /// A learner becomes a voter when it lacks no more slots than this (M17).
+    /// A learner becomes a voter when it lags by at most this many slots (M17).
     package static let learnerLag: UInt64 = 1_000
-    /// A voter that follows on another disk than the one with its vote gets it back after this.
+    /// A voter that has followed the leader on a replaced disk for this long regains its vote.
     package static let strangerDelay = Interval.seconds(2)
-    /// A leader whose own disk takes longer for a flush hands over (S11).
+    /// A leader transfers the leadership if a flush of its disk takes longer than this (S11).
     package static let sickFlush = Interval.milliseconds(500)
-    /// Heartbeats between masters (M8).
+    /// The interval of heartbeats between masters (M8).
     package static let masterHeartbeat = Interval.milliseconds(100)
-    /// Silence after which a master may take over, plus jitter.
+    /// The election timeout, to which a master adds jitter.
     package static let takeOver = Interval.milliseconds(400)
     /// A leader without a quorum for this long stops answering (M9).
     package static let quorumLoss = Interval.seconds(1)
-    /// A session's term in the log's time (M14).
+    /// The term of a session, in log time (M14).
     package static let sessionTerm = Interval.seconds(30)
     /// A silent mount keeps its session for this long if no other client needs it to end (K48).
     package static let silenceTerm = Interval.seconds(7 * 86_400)
-    /// A writer's clock may be so far ahead of the log's time.
+    /// A writer's clock may be at most this far ahead of the log time.
     package static let writerAhead = Interval.seconds(1)
     /// A client renews its session this often, so that it outlives 20 s without a network.
     package static let sessionRenewal = Interval.seconds(6)
     /// The lifetime of an unused orphan. Its client releases it within two session renewals.
     package static let orphanTime = sessionRenewal * 3
-    /// So long a permit for a chunk holds (S13).
+    /// The validity of a permit for a chunk (S13).
     package static let permitTime = Interval.seconds(600)
-    /// Sessions that no client's own key opens: an operator needs one to revoke it.
+    /// The sessions that are reserved for the cell key, so that an operator can always revoke a
+    /// client key.
     package static let keptSessions = 1_024
     /// Sessions of a cell.
     package static let sessions = 16_384
-    /// Remembered replies of one session (M12).
+    /// The replies that the masters remember for one session (M12).
     package static let repliesPerSession = 512
     /// Names in one readdir reply.
     package static let directoryPage = 1_024
 
     // Chunk servers
-    /// Between reports of a chunk server to the leader.
+    /// The interval of a chunk server's reports to the leader.
     package static let serverHeartbeat = Interval.milliseconds(250)
-    /// A chunk server unheard of for this long counts as down.
+    /// A chunk server that is silent for this long counts as down.
     package static let serverSilence = Interval.seconds(2)
     /// A primary sends a beacon to a peer that has not acknowledged a message for this long.
     package static let commitBeacon = Interval.milliseconds(20)
-    /// A member that is down for so long leaves its sets (C7).
+    /// A member that is down for this long is removed from its sets (C7).
     package static let eviction = Interval.seconds(1)
-    /// After a change of leader, and at its start, the cell gets so long before members leave.
+    /// No member is removed within this time after the cell's start or a change of leader.
     package static let evictionGrace = Interval.seconds(10)
-    /// A set gets another member when it lacked one for so long (C19).
+    /// A set is repaired after it has lacked a member for this long (C19).
     package static let repairDelay = Interval.seconds(60)
-    /// Learners that one disk feeds or is, at a time (C19).
+    /// The concurrent backfills of one disk, as a source or as a target (C19).
     package static let fillsPerDisk = 2
-    /// What a disk has of a set that it left by a failure is emptied after this (C14): 24 hours.
+    /// A replica that has left its set after a failure is deleted after this time (C14).
     package static let trashTime = Interval.seconds(86_400)
-    /// Sooner on a disk that is fuller than this, in percent.
+    /// A disk that is fuller than this percentage deletes such replicas sooner.
     package static let trashPressure = 80
-    /// Expired sessions that are kept from writing (C16); the oldest are forgotten first.
+    /// The expired sessions in the fence list (C16). The oldest are dropped first.
     package static let fences = 4_096
-    /// The cell makes disks equally full by itself where they differ by more percent, so many bytes
-    /// a second, and at least so many at a time; it looks so often (C19).
+    /// Automatic rebalancing (C19): the difference of usage that starts it, its bytes per second,
+    /// the fewest bytes that justify a plan, and the interval of its checks.
     package static let balancePercent: UInt8 = 10
     package static let balanceRate: UInt64 = 20 << 20
     package static let balanceBytes: UInt64 = 1 << 30
     package static let balancePause = Interval.seconds(60)
     /// Moves of one plan.
     package static let rebalanceMoves = 1_024
-    /// Sets in one page of the map of the cell.
+    /// Sets in one page of the cell's map.
     package static let mappedSets = 1_024
     /// Sets in one report.
     package static let reportedSets = 4_096
 
-    // A state that was loaded from a dump (docs/decisions/0014): how far ahead of it ids go on
+    // A metadata restore skips this many identifiers of each kind (decision 0014).
     package static let loadedIDs: UInt64 = 1 << 32
     package static let loadedEpochs: UInt64 = 1 << 20
     package static let loadedTruncations: UInt32 = 1 << 26
     package static let loadedGenerations: UInt32 = 1 << 18
     package static let loadedConfigurations: UInt32 = 1 << 16
-    /// How often a state and its descendants may be loaded.
+    /// The maximum number of successive restores of one cell.
     package static let loads: UInt32 = 60
 
     // Clients
-    /// A request without an answer is sent again after this.
+    /// The timeout after which a request is sent again.
     package static let requestTimeout = Interval.seconds(2)
-    /// A command-line request gives up after this (exit 6), unless it is told otherwise.
+    /// The default deadline of a command, which then exits with code 6.
     package static let commandDeadline = Interval.seconds(30)
     /// The default deadline of a file operation, which may wait for a dead client's session to end.
     package static let fileDeadline = sessionTerm + commandDeadline
-    /// Time between two tries, at the start.
+    /// The first delay between retries.
     package static let retryFirst = Interval.milliseconds(10)
-    /// Time between two tries, at the most.
+    /// The longest delay between retries.
     package static let retryLast = Interval.seconds(1)
-    /// Connection and handshake.
+    /// The timeout of a connection attempt, and that of its handshake.
     package static let connectTimeout = Interval.seconds(2)
-    /// A TCP connection on which nothing arrives at the peer for so long is given up. By itself
-    /// the kernel sends again ever later, and finds a healed network only long after.
+    /// A TCP connection is closed if its data stays unacknowledged for this long. Otherwise the
+    /// kernel's retransmissions back off, and notice a repaired network only much later.
     package static let unheardTime = Interval.seconds(5)
 }

@@ -1,13 +1,14 @@
-// Names and paths are bytes, programs want texts: the one way from one to the other and back.
+// The lossless conversion between the bytes of names and paths, and strings.
 //
 //   bytes ─► String(path:) ─► text ─► pathBytes ─► the same bytes
 //
-// A byte that is no part of UTF-8 is the character U+10DC00 + byte. So are the bytes of these
-// characters themselves: no two names have the same text. In UTF-16, and so in JSON, that is DBF7
-// and DC00 + byte; the second half alone is what Python's `surrogateescape` has for it.
+// A byte that is not valid UTF-8 becomes the character U+10DC00 + byte. The bytes of these
+// characters are escaped in the same way, so no two names have the same text. In UTF-16, and thus
+// in JSON, the character is the pair DBF7, DC00 + byte. Its second half equals Python's
+// `surrogateescape` of the byte.
 
 extension Unicode.Scalar {
-    /// The byte that this character stands for in the text of a name; nil: it is itself.
+    /// The byte that this character escapes; nil for an ordinary character.
     package var nameByte: UInt8? {
         value & ~0xFF == Self.firstNameByte ? UInt8(truncatingIfNeeded: value) : nil
     }
@@ -17,10 +18,10 @@ extension Unicode.Scalar {
         self = Unicode.Scalar(Self.firstNameByte + UInt32(byte)) ?? "\u{FFFD}"
     }
 
-    /// What it is in a name.
+    /// The bytes that the character stands for in a name.
     fileprivate var bytes: [UInt8] { nameByte.map { [$0] } ?? Array(String(self).utf8) }
 
-    /// Whether it can be shown on a terminal: it neither moves the cursor nor is a line's end.
+    /// Whether a terminal can show the character without moving the cursor or ending the line.
     fileprivate var isPrintable: Bool {
         if isASCII { return value >= 0x20 && value != 0x7F }
         switch properties.generalCategory {
@@ -31,7 +32,7 @@ extension Unicode.Scalar {
 }
 
 extension String {
-    /// The text of a path as it was given: control characters stay what they are.
+    /// The text of a path. Control characters are not escaped.
     package init(path bytes: some Collection<UInt8>) {
         if let text = String(validating: bytes, as: UTF8.self),
             !text.unicodeScalars.contains(where: { $0.nameByte != nil })
@@ -41,8 +42,8 @@ extension String {
             self = Self.escaped(bytes) { _ in false }
         }
     }
-    /// The text of a name for people and JSON: control characters are carried as bytes too, so
-    /// that a newline in it is never taken for the end of a line.
+    /// The text of a name for messages and JSON. Control characters are escaped too, so that a
+    /// newline in a name is never taken for the end of a line.
     package init(name bytes: some Collection<UInt8>) {
         let isPlain = bytes.allSatisfy { $0 >= 0x20 && $0 < 0x7F }
         self =
@@ -77,15 +78,15 @@ extension String {
         }
     }
 
-    /// The bytes that `init(path:)` or `init(name:)` had; of any other text its UTF-8.
+    /// The inverse of `init(path:)` and `init(name:)`. For any other text, it is the UTF-8.
     package var pathBytes: [UInt8] {
-        // All characters that stand for a byte begin with this one.
+        // The UTF-8 of every escape character begins with this byte.
         guard utf8.contains(0xF4) else { return Array(utf8) }
         return unicodeScalars.flatMap(\.bytes)
     }
 
-    /// A text with names in it for a terminal or a log: bytes that are no text, and control
-    /// characters but newline and tabulator, as `\ooo`.
+    /// The text for a terminal or a log. Invalid bytes and control characters, except newline and
+    /// tab, become escapes such as `\ooo`.
     package var printable: String {
         let isClean = unicodeScalars.allSatisfy { $0.isPrintable || $0 == "\n" || $0 == "\t" }
         if isClean { return self }
@@ -107,8 +108,8 @@ extension String {
         return "\\" + String(repeating: "0", count: 3 - digits.count) + digits
     }
 
-    /// The text of a name as ls(1) shows it on a terminal, and as a shell reads it: quoted only
-    /// where it must be, `'a b'`, `"a'b"`, `'a'$'\n''b'`.
+    /// The name as ls(1) shows it on a terminal, which a shell can read. It is quoted only if
+    /// necessary, as in `'a b'`, `"a'b"` and `'a'$'\n''b'`.
     package var shellQuoted: String {
         let scalars = unicodeScalars
         let isPlain =

@@ -1,10 +1,10 @@
-// The only source of randomness in pure code: seeded, passed in, replayed bit for bit (T1).
+// The only source of randomness in pure code. It is seeded, so runs are reproducible (T1).
 
 /// xoshiro256** (Blackman, Vigna 2018), seeded by splitmix64.
 package struct SeededRandom: RandomNumberGenerator, Hashable, Sendable {
     private var state: (UInt64, UInt64, UInt64, UInt64)
 
-    /// Makes the generator of a seed; the same seed gives the same sequence everywhere.
+    /// The same seed gives the same sequence on every machine.
     package init(seed: UInt64) {
         var mixer = seed
         func split() -> UInt64 {
@@ -33,24 +33,22 @@ package struct SeededRandom: RandomNumberGenerator, Hashable, Sendable {
         return result
     }
 
-    /// A number from 0 below `bound`, which must be positive.
+    /// A number in `0..<bound`. `bound` must be positive.
     package mutating func below(_ bound: Int) -> Int {
         Int.random(in: 0..<bound, using: &self)
     }
 
-    /// True in `numerator` of `denominator` cases.
+    /// True with the probability `numerator / denominator`.
     package mutating func chance(_ numerator: Int, of denominator: Int) -> Bool {
         below(denominator) < numerator
     }
 
-    /// A generator of its own for one purpose, so that one more draw here moves nothing there.
+    /// An independent generator, so that additional draws for one purpose do not affect another.
     package mutating func fork() -> SeededRandom { SeededRandom(seed: next()) }
 
-    /// Equal when the same sequence follows.
     package static func == (left: SeededRandom, right: SeededRandom) -> Bool {
         left.state == right.state
     }
-    /// Hashes the whole state.
     package func hash(into hasher: inout Hasher) {
         hasher.combine(state.0)
         hasher.combine(state.1)

@@ -1,14 +1,14 @@
-// What the masters have a set's primary log about chunks, until every member has it (S6).
+// Deletions and truncations of chunks. The masters order a set's primary to log them, until every
+// member has applied them (S6).
 
-/// Chunks that no file has any more, to be dropped from a set.
+/// An order to delete chunks that no file refers to.
 package struct DropOrder: Hashable, Listed {
-    /// Numbers the drops of the whole cell.
+    /// A sequence number across all deletions of the cell.
     package var order: UInt64
     package var set: SetID
     /// 1 to `Record.chunksPerDrop`, in ascending order.
     package var chunks: [ChunkID]
 
-    /// All fields at once.
     package init(order: UInt64, set: SetID, chunks: [ChunkID]) {
         self.order = order
         self.set = set
@@ -18,16 +18,14 @@ package struct DropOrder: Hashable, Listed {
         Self.init, Field(\.order), Field(\.set), Field(\.chunks, atMost: Record.chunksPerDrop))
 }
 
-/// The end of a file within a chunk: where it was cut, or up to where a client that is gone wrote
-/// it.
+/// An order to end a file within a chunk: at a truncation, or at the end of a lost client's writes.
 package struct CutOrder: Hashable, Listed {
     package var set: SetID
     package var chunk: ChunkID
     package var truncation: UInt32
-    /// Offset in the chunk from which nothing is of the file.
+    /// The offset in the chunk from which data is discarded.
     package var from: UInt32
 
-    /// All fields at once.
     package init(set: SetID, chunk: ChunkID, truncation: UInt32, from: UInt32) {
         self.set = set
         self.chunk = chunk

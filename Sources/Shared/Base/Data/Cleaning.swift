@@ -1,15 +1,14 @@
-// What the log of a disk took in, and what was written again to keep it usable.
+// The write statistics of a disk's log: new records, and the work of cleaning and compaction.
 
-/// Counted since the process began. Sizes in bytes of log.
+/// The counts start with the process. Sizes are in bytes of the log.
 package struct CleaningReport: Hashable, Coded {
-    /// New records.
+    /// The size of new records.
     package var appended: UInt64 = 0
-    /// Living records that the cleaner wrote again.
+    /// The size of live records that the cleaner has moved.
     package var moved: UInt64 = 0
-    /// Segments that it emptied.
+    /// The segments that the cleaner has freed.
     package var segments: UInt64 = 0
-    /// Blocks whose many extents were written again as one, by the primary of their set; these
-    /// are new records too.
+    /// The blocks that the primary of their set has compacted. These also count as new records.
     package var folded: UInt64 = 0
 
     package init() {}

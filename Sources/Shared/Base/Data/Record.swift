@@ -1,36 +1,35 @@
-// The replication record: what a client writes, a primary numbers, every member stores, and a
-// reader gets back. It is the stored data: written once, synced once.
+// The replication record. A client writes it, the primary numbers it, and every member stores it.
+// The record itself is the stored data, so data is written and synced only once.
 // Invariants:
 //  1. An extent lies within one block.
-//  2. (set, epoch, number) names a record; its content never changes once it is prepared.
-//  3. `payload.count` and its checksum are in the header, so a reader can check the bytes.
+//  2. Set, epoch and number identify a record. Its content never changes once it is prepared.
+//  3. The header has the length and the checksum of the payload, so a reader can verify it.
 
 /// How the payload of an extent is stored.
 package enum Codec: UInt8, Hashable, Sendable {
-    /// As it is.
+    /// Uncompressed.
     case raw = 0
     /// One LZ4 block.
     case lz4 = 1
-    /// The bytes were damaged on every copy and are given up: there is no payload, and who reads
-    /// any of them is told (decision 0020).
+    /// The bytes were damaged on every replica, and are given up. There is no payload, and a read
+    /// of any of them fails (decision 0020).
     case lost = 2
 }
 
-/// A byte range of one block, with its stored bytes. A whole block, the start of one, or a delta
-/// in the middle are all extents.
+/// A byte range of one block, with its stored bytes. It can cover the whole block or any part.
 package struct Extent: Hashable, Sendable {
     package var chunk: ChunkID
-    /// Which block of the chunk, below `Limits.blocksPerChunk`.
+    /// The block's index in the chunk, below `Limits.blocksPerChunk`.
     package var block: UInt16
-    /// First byte within the block.
+    /// The offset within the block.
     package var start: UInt32
     /// Bytes of content, 1 to `Limits.block`; `start + length` ≤ `Limits.block`.
     package var length: UInt32
     package var codec: Codec
     /// CRC32C of `payload` as stored.
     package var stored: Checksum
-    /// CRC32C of each piece of the content that lies in one 4 KiB page of the block, in order;
-    /// the first and last may be shorter than a page.
+    /// One CRC32C for the content in each 4 KiB page of the block that the extent touches. The
+    /// first and the last may cover less than a page.
     package var pages: [UInt32]
     /// The file's end as the writer saw it, for recovery of the size.
     package var fileEnd: UInt64
@@ -39,7 +38,6 @@ package struct Extent: Hashable, Sendable {
     /// The stored bytes.
     package var payload: ArraySlice<UInt8>
 
-    /// All fields at once.
     package init(
         chunk: ChunkID, block: UInt16, start: UInt32, length: UInt32, codec: Codec,
         stored: Checksum, pages: [UInt32], fileEnd: UInt64, modified: Timestamp,
@@ -86,7 +84,7 @@ package struct Extent: Hashable, Sendable {
         stored = Checksum(of: bytes)
     }
 
-    /// All but the payload.
+    /// Encodes everything except the payload.
     package func encodeHeader(into writer: inout ByteWriter) {
         writer.write(chunk)
         writer.write(block)
@@ -100,8 +98,7 @@ package struct Extent: Hashable, Sendable {
         writer.write(modified)
         writer.write(pages)
     }
-    /// Reads what `encodeHeader` wrote and takes the payload from the front of `payload`. Pass
-    /// nil to read a header alone: the payload is then empty and `storedLength` tells its size.
+    /// Reads a header, and takes the payload from the front of `payload`.
     package init(
         from reader: inout ByteReader, payload bytes: inout ByteReader
     ) throws(DecodeError) {
@@ -151,13 +148,12 @@ package struct Extent: Hashable, Sendable {
     }
 }
 
-/// An extent as a reader gets it, to be laid over what came before it.
+/// An extent in the reply to a read. The reader applies it on top of the preceding ones.
 package struct Piece: Hashable, Sendable {
     package var extent: Extent
-    /// Content bytes, from the extent's start, that were not truncated away since.
+    /// The length of the extent's content that later truncations have left.
     package var visible: UInt32
 
-    /// Both fields at once.
     package init(extent: Extent, visible: UInt32) {
         self.extent = extent
         self.visible = visible
@@ -166,34 +162,32 @@ package struct Piece: Hashable, Sendable {
 
 /// What a record does to its set.
 package enum RecordBody: Hashable, Sendable {
-    /// Bytes are written.
     case write(Extent)
-    /// Bytes of the chunk from `from` on (0 ..< 64 MiB) are gone, because of the file's truncation
-    /// number `truncation`.
+    /// Discards the chunk's bytes from the offset `from` on. `truncation` is the file's truncation
+    /// number that caused it.
     case trim(ChunkID, truncation: UInt32, from: UInt32)
-    /// These chunks are gone, by order of the masters' log (S6).
+    /// Deletes these chunks, as the masters' log has ordered (S6).
     case drop([ChunkID])
-    /// Nothing: keeps a number in use where a record must not take effect.
+    /// A no-op, which takes the number of a record that must not take effect.
     case nothing
 }
 
 /// One numbered change of a replica set.
 package struct Record: Hashable, Sendable {
     package var set: SetID
-    /// The epoch in which the primary numbered it; kept when it is sent again.
+    /// The epoch in which the primary numbered the record. A retransmission keeps it.
     package var epoch: Epoch
     package var number: RecordNumber
-    /// Who wrote it; `.none` for the masters' own.
+    /// The writer; `.none` for a record that the masters have ordered.
     package var session: SessionID
-    /// The writer's number of it, for duplicate suppression (C15).
+    /// The writer's request number, for duplicate suppression (C15).
     package var sequence: RequestNumber
-    /// The writer's oldest number without an answer: older ones can be forgotten.
+    /// The writer's oldest unacknowledged request. The set may forget older ones.
     package var firstUnacked: RequestNumber
     /// The file's truncation number that the writer knew.
     package var truncation: UInt32
     package var body: RecordBody
 
-    /// All fields at once.
     package init(
         set: SetID, epoch: Epoch, number: RecordNumber, session: SessionID,
         sequence: RequestNumber, firstUnacked: RequestNumber, truncation: UInt32,
@@ -214,7 +208,7 @@ package struct Record: Hashable, Sendable {
         if case .write(let extent) = body { extent.payload } else { [] }
     }
 
-    /// All but the payload.
+    /// Encodes everything except the payload.
     package func encodeHeader(into writer: inout ByteWriter) {
         writer.write(set)
         writer.write(epoch)
@@ -254,7 +248,7 @@ package struct Record: Hashable, Sendable {
             body = .write(extent)
         }
     }
-    /// Reads a header; the payload stays empty and `storedLength` tells its size.
+    /// Reads a header. The payload stays empty, and `storedLength` receives its size.
     package init(
         headerFrom reader: inout ByteReader, storedLength: inout Int
     ) throws(DecodeError) {
@@ -280,17 +274,16 @@ package struct Record: Hashable, Sendable {
     }
 }
 
-/// The start of an epoch in a set, durable on a member before it acknowledges anything in that
-/// epoch.
+/// The start of an epoch of a set. A member makes it durable before it acknowledges anything in
+/// that epoch.
 package struct EpochStart: Hashable, Sendable {
     package var configuration: SetConfiguration
-    /// Records of earlier epochs with a higher number are dead.
+    /// Records of earlier epochs with a higher number are invalid.
     package var keepThrough: RecordNumber
-    /// This copy started from nothing (C9): every record of an earlier epoch is dead here, and
-    /// what it was given since carries this epoch.
+    /// This replica started empty (C9). All its records of earlier epochs are invalid, and those
+    /// that it has received since carry this epoch.
     package var startsOver: Bool
 
-    /// All fields at once.
     package init(
         configuration: SetConfiguration, keepThrough: RecordNumber, startsOver: Bool = false
     ) {
@@ -298,21 +291,19 @@ package struct EpochStart: Hashable, Sendable {
         self.keepThrough = keepThrough
         self.startsOver = startsOver
     }
-    /// Whether a record is dead because of it.
+    /// Whether this start invalidates a record.
     package func kills(_ epoch: Epoch, _ number: RecordNumber) -> Bool {
         configuration.epoch > epoch && (startsOver || keepThrough < number)
     }
-    /// As other copies know it.
+    /// The start without `startsOver`, which applies only to this replica.
     package var shared: EpochStart {
         EpochStart(configuration: configuration, keepThrough: keepThrough)
     }
-    /// Configuration, keepThrough, startsOver.
     package func encode(into writer: inout ByteWriter) {
         configuration.encode(into: &writer)
         writer.write(keepThrough)
         writer.write(startsOver)
     }
-    /// Reads what `encode` wrote.
     package init(from reader: inout ByteReader) throws(DecodeError) {
         configuration = try SetConfiguration(from: &reader)
         keepThrough = try reader.read()

@@ -1,4 +1,4 @@
-// Where data is: sets, their members, and which chunks of a file are in which set.
+// The placement of data: replica sets, their members, and the layouts that map chunks to sets.
 
 /// The members of a replica set in one epoch (C1).
 package struct SetConfiguration: Hashable, Coded {
@@ -8,16 +8,15 @@ package struct SetConfiguration: Hashable, Coded {
     package var primary: DiskID
     /// In ascending order; 1 to `Limits.members`.
     package var members: [DiskID]
-    /// With fewer members than this nothing is written (C5).
+    /// With fewer members than this, the set accepts no writes (C5).
     package var minMembers: UInt8
-    /// What is damaged on every member is given up, by an operator's word (decision 0020).
+    /// An operator has given up the data that is damaged on every member (decision 0020).
     package var acceptsLoss = false
     /// An operator has given up all replicas. The set refuses its chunks for good (C29).
     package var isLost = false
     /// The fixed goal of a set for volumes, at most `Limits.volumeGoal`; 0 for the cell's goal.
     package var goal: UInt8 = 0
 
-    /// All fields at once; no loss is accepted.
     package init(
         set: SetID, epoch: Epoch, primary: DiskID, members: [DiskID], minMembers: UInt8 = 1
     ) {
@@ -27,14 +26,13 @@ package struct SetConfiguration: Hashable, Coded {
         self.members = members
         self.minMembers = minMembers
     }
-    /// The members but the primary, in ascending order.
+    /// The members other than the primary, in ascending order.
     package var backups: [DiskID] { members.filter { $0 != primary } }
 
-    /// In the byte of `minMembers`: it accepts loss. The three bits below hold the fixed goal.
+    /// These flags share the byte of `minMembers`. Bits 4 to 6 of that byte hold the fixed goal.
     private static let lossFlag: UInt8 = 0x80
     private static let lostFlag: UInt8 = 0x08
 
-    /// Set, epoch, primary, members, minMembers with the flag of an accepted loss.
     package func encode(into writer: inout ByteWriter) {
         writer.write(set)
         writer.write(epoch)
@@ -43,7 +41,7 @@ package struct SetConfiguration: Hashable, Coded {
         let flags = (acceptsLoss ? Self.lossFlag : 0) | (isLost ? Self.lostFlag : 0)
         writer.write(minMembers | goal << 4 | flags)
     }
-    /// Reads what `encode` wrote; a primary that is no member is an error.
+    /// Throws if the primary is not a member.
     package init(from reader: inout ByteReader) throws(DecodeError) {
         set = try reader.read()
         epoch = try reader.read()
@@ -65,7 +63,7 @@ package struct SetConfiguration: Hashable, Coded {
 /// A member that delays the writes of a set (C21), as its primary sees it.
 package struct SlowMember: Hashable, Listed {
     package var disk: DiskID
-    /// Windows in a row in which an answer took longer than `Limits.slowAnswer`.
+    /// The consecutive windows in which a reply took longer than `Limits.slowAnswer`.
     package var windows: UInt8
 
     package init(disk: DiskID, windows: UInt8) {
@@ -77,17 +75,17 @@ package struct SlowMember: Hashable, Listed {
         Field("slow windows in a row", \.windows, .integer))
 }
 
-/// How far the learner of a set is (C9).
+/// The backfill progress of a set's learner (C9).
 package struct LearnerProgress: Hashable, Listed {
     package var disk: DiskID
-    /// The last record that is on its disk.
+    /// The last record that is durable on the learner.
     package var durable: RecordNumber
-    /// Every write waits for it: another learner needs a new epoch.
+    /// Every write waits for this learner. Replacing it therefore needs a new epoch.
     package var isCounted: Bool
-    /// It may become a member.
+    /// The learner can be promoted to a member.
     package var isReady: Bool
-    /// Bytes that it was given and has stored, and how long that took: the rate of this copy. What
-    /// it lacks is the difference of what the two disks report as stored of the set.
+    /// The bytes that the learner has stored, and the time that this took. They give the rate of
+    /// the backfill. The remaining bytes follow from the stored sizes that the two disks report.
     package var copied: UInt64
     package var milliseconds: UInt64
 
@@ -115,7 +113,7 @@ package struct DiskLocation: Hashable, Coded {
     package var disk: DiskID
     package var server: ServerID
     package var address: PeerAddress
-    /// Whether the leader heard of its server within `Limits.serverSilence`.
+    /// Whether its server has reported to the leader within `Limits.serverSilence`.
     package var isUp: Bool
 
     package init(disk: DiskID, server: ServerID, address: PeerAddress, isUp: Bool) {
@@ -124,7 +122,6 @@ package struct DiskLocation: Hashable, Coded {
         self.address = address
         self.isUp = isUp
     }
-    /// Disk, server, address, up.
     package func encode(into writer: inout ByteWriter) {
         writer.write(disk)
         writer.write(server)
@@ -139,13 +136,13 @@ package struct DiskLocation: Hashable, Coded {
     }
 }
 
-/// A set with the places of its members, as clients and servers get it.
+/// A set with the addresses of its members, as the leader sends it to clients and servers.
 package struct SetView: Hashable, Coded {
     package var configuration: SetConfiguration
     /// One for each member, in the same order.
     package var locations: [DiskLocation]
-    /// What was written to the set and made known with a file's size has numbers up to this: a
-    /// backup that has it committed may answer. In an order, the set must have it (C30).
+    /// The highest record number that clients have reported with a file's size. A backup that has
+    /// committed this record may serve reads. In an order, the set must have it (C30).
     package var number: RecordNumber
 
     package init(
@@ -156,7 +153,6 @@ package struct SetView: Hashable, Coded {
         self.locations = locations
         self.number = number
     }
-    /// Configuration, locations, number.
     package func encode(into writer: inout ByteWriter) {
         configuration.encode(into: &writer)
         writer.writeList(locations) { $1.encode(into: &$0) }
@@ -177,7 +173,6 @@ package struct SetNumber: Hashable, Sendable {
         self.set = set
         self.number = number
     }
-    /// Set, number.
     package func encode(into writer: inout ByteWriter) {
         writer.write(set)
         writer.write(number)
@@ -188,18 +183,17 @@ package struct SetNumber: Hashable, Sendable {
     }
 }
 
-/// A truncation that went through the middle of a chunk and is not confirmed by its primary yet.
+/// A truncation within a chunk that the chunk's primary has not yet confirmed.
 package struct Cut: Hashable, Sendable {
-    /// The file's truncation number that it made.
+    /// The file's truncation number after this truncation.
     package var truncation: UInt32
-    /// The file's size after it: bytes from here on are gone.
+    /// The file's size after this truncation.
     package var size: UInt64
 
     package init(truncation: UInt32, size: UInt64) {
         self.truncation = truncation
         self.size = size
     }
-    /// Truncation, size.
     package func encode(into writer: inout ByteWriter) {
         writer.write(truncation)
         writer.write(size)
@@ -210,7 +204,7 @@ package struct Cut: Hashable, Sendable {
     }
 }
 
-/// One chunk of a file that has a place.
+/// A chunk of a file, and the set that stores it.
 package struct LayoutChunk: Hashable, Sendable {
     package var chunk: ChunkID
     package var set: SetID
@@ -219,7 +213,6 @@ package struct LayoutChunk: Hashable, Sendable {
         self.chunk = chunk
         self.set = set
     }
-    /// Chunk, set.
     package func encode(into writer: inout ByteWriter) {
         writer.write(chunk)
         writer.write(set)
@@ -230,14 +223,14 @@ package struct LayoutChunk: Hashable, Sendable {
     }
 }
 
-/// Where a range of a file's chunks is. Chunks that are not listed were never written.
+/// The locations of a range of a file's chunks. Chunks that are not listed were never written.
 package struct Layout: Hashable, Sendable {
     package var inode: InodeID
-    /// How many truncations shortened the file; rides on every chunk request.
+    /// The number of truncations that have shortened the file. Every chunk request carries it.
     package var truncation: UInt32
     /// At most `Limits.cuts`.
     package var cuts: [Cut]
-    /// By ascending index.
+    /// Sorted by index.
     package var chunks: [LayoutChunk]
     /// Every set named in `chunks`.
     package var sets: [SetView]
@@ -246,7 +239,8 @@ package struct Layout: Hashable, Sendable {
     /// Some chunks have frozen layers, which `chunks` does not list.
     package var isLayered = false
 
-    /// In the count of `cuts`: the stamp and `isLayered` follow. Only cells with volumes set it.
+    /// This bit in the count of `cuts` announces the stamp and `isLayered`. Only cells with volumes
+    /// set it.
     private static let layerFlag: UInt32 = 1 << 31
 
     package init(
@@ -258,7 +252,6 @@ package struct Layout: Hashable, Sendable {
         self.chunks = chunks
         self.sets = sets
     }
-    /// All fields in order.
     package func encode(into writer: inout ByteWriter) {
         writer.write(inode)
         writer.write(truncation)
@@ -289,12 +282,12 @@ package struct Layout: Hashable, Sendable {
     }
 }
 
-/// What a disk can take beside what it has (C20). The raw coding is a byte.
+/// Whether a disk has room for more data (C20).
 package enum DiskFill: UInt8, Hashable, Comparable, Sendable {
     case roomy = 0
-    /// No data now: it waits for the folding of blocks.
+    /// The disk takes no data until compaction has freed space.
     case folding = 1
-    /// No data.
+    /// The disk takes no data.
     case full = 2
 
     package static func < (left: DiskFill, right: DiskFill) -> Bool {

@@ -1,39 +1,39 @@
-// The scrub of a disk: everything at rest is read and checked within a period (C18). What a disk
-// keeps of it through restarts, what it tells of it, and what operators order.
+// The scrub of a disk, which reads and verifies all stored data once in each period (C18): its
+// persistent progress, its findings, and the orders of operators.
 
-/// How far the scrub of a disk is. Survives restarts.
+/// The progress of a disk's scrub. It survives restarts.
 package struct ScrubProgress: Hashable, Coded {
     /// The last order that was carried out.
     package var order = ScrubOrder()
-    /// By that order: the pass under way goes as fast as it may.
+    /// An operator has ordered the current pass, so it runs at the maximum rate.
     package var isUrgent = false
     package var isRunning = false
-    /// When the last pass began, by the wall clock; zero: none did.
+    /// The wall-clock time at which the last pass began; zero if there was none.
     package var began = Timestamp.zero
-    /// Segments up to this generation were verified in the pass under way.
+    /// The current pass has verified the segments up to this generation.
     package var cursor: UInt64 = 0
-    /// The last generation that belongs to it; later ones were written since it began.
+    /// The last generation that the pass covers. Later ones were written after it began.
     package var through: UInt64 = 0
     /// Stored bytes that the pass has verified.
     package var verified: UInt64 = 0
-    /// Every segment was read; the copies of sets are compared.
+    /// All segments were read, and the pass is comparing the replicas of its sets.
     package var isComparing = false
     /// Sets up to this one were compared.
     package var compared = SetID(rawValue: 0)
-    /// Passes that ended.
+    /// The number of completed passes.
     package var passes: UInt64 = 0
-    /// Everything on the disk was written or verified after this; zero: nobody knows when.
+    /// All data on the disk was written or verified after this time; zero if that is unknown.
     package var since = Timestamp.zero
     /// Damaged records that scrubs found.
     package var found: UInt64 = 0
-    /// Damaged records that readers met first.
+    /// Damaged records that reads found before a scrub did.
     package var met: UInt64 = 0
-    /// Damaged records that were written again (C17).
+    /// Damaged records that were repaired (C17).
     package var repaired: UInt64 = 0
-    /// Blocks whose copies differed although their checksums were right.
+    /// Blocks whose replicas differed although their checksums were valid.
     package var differed: UInt64 = 0
-    /// Of these, in the pass under way and in the last one that ended, those of which nobody can
-    /// tell which copy is right.
+    /// The differing blocks whose correct replica cannot be determined, in the current pass and in
+    /// the last completed one.
     package var disputes: UInt64 = 0
     package var disputed: UInt64 = 0
 
@@ -53,37 +53,36 @@ package struct ScrubProgress: Hashable, Coded {
     }
 }
 
-/// What operators want of a disk's scrub; repeated in every order until a later one comes.
+/// An operator's order for a disk's scrub. The leader repeats it until a later one replaces it.
 package struct ScrubOrder: Hashable, Listed {
-    /// Raised by every `scrub start`: a disk that has seen a lower one begins a new pass at once.
+    /// Each `scrub start` raises it. A disk that sees a higher number begins a new pass at once.
     package var run: UInt64 = 0
-    /// Nothing is read until a later order.
     package var isPaused = false
 
-    /// Scrub by the period, and never by order.
+    /// No order: the disk scrubs only on its schedule.
     package init() {}
     package init(run: UInt64, isPaused: Bool) {
         self.run = run
         self.isPaused = isPaused
     }
-    /// After `martlet scrub start`: one that was paused goes on where it was.
+    /// Applies `martlet scrub start`. A paused scrub resumes instead of starting a new pass.
     package mutating func start(asRun next: UInt64) {
         if isPaused { isPaused = false } else { run = next }
     }
     package static let fields = Fields(Self.init, Field(\.run), Field(\.isPaused))
 }
 
-/// Where in a file a disk has damage that nothing has repaired.
+/// A block of a file with unrepaired damage on a disk.
 package struct DamagedPlace: Hashable, Listed {
     package var chunk: ChunkID
-    /// Of the chunk.
+    /// The block's index in the chunk.
     package var block: UInt16
 
     package init(chunk: ChunkID, block: UInt16) {
         self.chunk = chunk
         self.block = block
     }
-    /// Of the block, in the file.
+    /// The block's offset in the file.
     package var offset: UInt64 {
         UInt64(chunk.index) * UInt64(Limits.chunk) + UInt64(block) * UInt64(Limits.block)
     }

@@ -1,6 +1,6 @@
-// Files as clients see them.
+// The attributes of inodes and the entries of directories, as clients see them.
 
-/// What an inode is. The raw value is the coding on the wire and on disk.
+/// The type of an inode. The raw value is its encoding on the wire and on disk.
 package enum FileKind: UInt8, Hashable, Sendable, CaseIterable {
     case file = 1
     case directory = 2
@@ -11,38 +11,34 @@ package enum FileKind: UInt8, Hashable, Sendable, CaseIterable {
     case blockDevice = 7
 }
 
-/// What is said of an inode beside its mode, and what chattr sets.
+/// The flags of an inode, including those that chattr(1) sets.
 package struct InodeFlags: OptionSet, Hashable, Sendable {
-    /// The bits: seven.
+    /// Only seven bits are available.
     package let rawValue: UInt8
-    /// Makes flags of any bits.
     package init(rawValue: UInt8) { self.rawValue = rawValue }
     /// Replaces the default, which is not specialized and is slow.
     package init(arrayLiteral members: Self...) {
         self.init(rawValue: members.reduce(0) { $0 | $1.rawValue })
     }
-    /// Nobody changes, moves or removes it, nor what names are in it.
+    /// The inode cannot be changed, renamed or removed, nor can the entries of such a directory.
     package static let immutable = InodeFlags(rawValue: 1)
-    /// It only grows.
     package static let appendOnly = InodeFlags(rawValue: 2)
-    /// It has an access control list, or one for what is made in it.
+    /// The inode has an access ACL or a default ACL.
     package static let accessList = InodeFlags(rawValue: 4)
-    /// It has holes: less is stored of it than its size says.
+    /// The file has holes.
     package static let sparse = InodeFlags(rawValue: 8)
-    /// It was made without a name, and may get one.
+    /// The file was created without a name, and may be linked (O_TMPFILE).
     package static let linkable = InodeFlags(rawValue: 16)
     /// The file has the content with which it was published (K37).
     package static let published = InodeFlags(rawValue: 32)
     /// The content has changed since its publication or a user's extended attribute described it,
     /// whatever the mtime says (K43).
     package static let rewritten = InodeFlags(rawValue: 64)
-    /// Those that users set.
+    /// The flags that users can set.
     package static let settable: InodeFlags = [.immutable, .appendOnly]
 }
 
-/// The attributes of an inode.
 package struct Attributes: Hashable, Sendable {
-    /// Its name in the cell; never reissued.
     package var inode: InodeID
     package var kind: FileKind
     /// Permission bits with set-uid, set-gid and sticky: 12 bits.
@@ -53,18 +49,16 @@ package struct Attributes: Hashable, Sendable {
     package var group: UInt32
     /// Device number of a device file (Linux coding), else 0.
     package var device: UInt32
-    /// Bytes.
     package var size: UInt64
     package var accessed: Timestamp
     package var modified: Timestamp
     package var changed: Timestamp
-    /// Zero: it is older than the record of that.
+    /// The creation time; zero if the release that created the inode did not record it.
     package var born: Timestamp
     package var flags: InodeFlags
-    /// The innermost volume that contains it.
+    /// The innermost volume that contains the inode.
     package var volume = VolumeID.none
 
-    /// All attributes at once.
     package init(
         inode: InodeID, kind: FileKind, mode: UInt16, links: UInt32 = 1, user: UInt32 = 0,
         group: UInt32 = 0, device: UInt32 = 0, size: UInt64 = 0, accessed: Timestamp = .zero,
@@ -86,10 +80,10 @@ package struct Attributes: Hashable, Sendable {
         self.flags = flags
     }
 
-    /// Among the flags: the time of birth follows.
+    /// This bit of the encoded flags announces the creation time.
     private static let hasBirth: UInt8 = 0x80
 
-    /// 64 bytes, or 72 with the time of birth.
+    /// Writes 64 bytes, or 72 with the creation time.
     package func encode(into writer: inout ByteWriter) {
         // Most replies have attributes, so they take one write. These fields need no padding.
         let fields = (
@@ -102,7 +96,6 @@ package struct Attributes: Hashable, Sendable {
         withUnsafeBytes(of: fields) { writer.appendRaw($0) }
         if born != .zero { writer.write(born) }
     }
-    /// Reads what `encode` wrote.
     package init(from reader: inout ByteReader) throws(DecodeError) {
         inode = try reader.read()
         kind = try FileKind(from: &reader)
@@ -129,7 +122,7 @@ extension FileKind {
     }
 }
 
-/// What `setattr` changes; nil is left as it is. Size is not here: see Truncate and Extend.
+/// The changes of a `setattr`; nil keeps a value. `truncate` and `extend` change the size.
 package struct AttributeChanges: Hashable, Sendable {
     /// A time to set.
     package enum Time: Hashable, Sendable {
@@ -142,13 +135,12 @@ package struct AttributeChanges: Hashable, Sendable {
     package var group: UInt32?
     package var accessed: Time?
     package var modified: Time?
-    /// All that are `settable`.
+    /// The new values of all `settable` flags.
     package var flags: InodeFlags?
 
-    /// Changes nothing until fields are set.
     package init() {}
 
-    /// Whether mode (1) and flags (2) are there, and the values that are.
+    /// The bits of the first byte announce the mode (1) and the flags (2).
     package func encode(into writer: inout ByteWriter) {
         writer.write((mode == nil ? 0 : 1 as UInt8) | (flags == nil ? 0 : 2))
         if let mode { writer.write(mode) }
@@ -165,7 +157,6 @@ package struct AttributeChanges: Hashable, Sendable {
             }
         }
     }
-    /// Reads what `encode` wrote.
     package init(from reader: inout ByteReader) throws(DecodeError) {
         let first = try reader.read(UInt8.self)
         guard first < 4 else { throw .invalid(field: "changes", value: UInt64(first)) }
@@ -188,16 +179,16 @@ package struct AttributeChanges: Hashable, Sendable {
 
 /// One name in a directory.
 package struct DirectoryEntry: Hashable, Sendable {
-    /// The place in the directory: ordered, never reused; reading goes on after it.
+    /// The entry's position in the directory, after which a listing can resume. Cookies ascend, and
+    /// are never reused.
     package var cookie: UInt64
-    /// Any bytes but `/` and NUL, 1 to 255 of them.
+    /// From 1 to 255 bytes, without `/` and NUL.
     package var name: [UInt8]
     package var inode: InodeID
     package var kind: FileKind
-    /// Where the caller asked for them.
+    /// Nil unless the caller asked for them.
     package var attributes: Attributes?
 
-    /// All fields at once.
     package init(
         cookie: UInt64, name: [UInt8], inode: InodeID, kind: FileKind,
         attributes: Attributes? = nil
@@ -208,7 +199,6 @@ package struct DirectoryEntry: Hashable, Sendable {
         self.kind = kind
         self.attributes = attributes
     }
-    /// Cookie, name, inode, kind, attributes if any.
     package func encode(into writer: inout ByteWriter) {
         writer.write(cookie)
         writer.writeBytes(name)
@@ -216,7 +206,6 @@ package struct DirectoryEntry: Hashable, Sendable {
         writer.write(kind.rawValue)
         writer.writeOptional(attributes) { $1.encode(into: &$0) }
     }
-    /// Reads what `encode` wrote.
     package init(from reader: inout ByteReader) throws(DecodeError) {
         cookie = try reader.read()
         name = Array(try reader.readBytes(bound: Limits.nameLength))
@@ -226,11 +215,10 @@ package struct DirectoryEntry: Hashable, Sendable {
     }
 }
 
-/// Flags of a rename, as renameat2 has them.
+/// The flags of renameat2(2).
 package struct RenameFlags: OptionSet, Hashable, Sendable {
-    /// The bits.
     package let rawValue: UInt8
-    /// Makes flags of any bits; unknown ones are refused where they are used.
+    /// Unknown bits are refused where the flags are used.
     package init(rawValue: UInt8) { self.rawValue = rawValue }
     /// Replaces the default, which is not specialized and is slow.
     package init(arrayLiteral members: Self...) {
@@ -246,12 +234,11 @@ package struct RenameFlags: OptionSet, Hashable, Sendable {
 
 /// Flags of setxattr.
 package struct ExtendedFlags: OptionSet, Hashable, Sendable {
-    /// The bits.
     package let rawValue: UInt8
-    /// Makes flags of any bits; unknown ones are refused where they are used.
+    /// Unknown bits are refused where the flags are used.
     package init(rawValue: UInt8) { self.rawValue = rawValue }
     /// XATTR_CREATE: the name must be new.
     package static let create = ExtendedFlags(rawValue: 1)
-    /// XATTR_REPLACE: the name must be there.
+    /// XATTR_REPLACE: the name must exist.
     package static let replace = ExtendedFlags(rawValue: 2)
 }

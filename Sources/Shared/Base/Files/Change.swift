@@ -1,7 +1,7 @@
-// A client's change of the cell, from the mount to the masters' log: one type all the way. The
-// client leaves out what the leader chooses (sets, holders), and the leader adds it.
+// A client's metadata update. The same type travels from the mount into the masters' log. The
+// client omits the fields that the leader fills in: sets and holders.
 
-/// What a client has done once (M12).
+/// An update that the masters execute exactly once (M12). `->` precedes the outcome of a success.
 package indirect enum Change: Hashable, Sendable {
     /// -> created; an existing name is an error
     case create(Creation)
@@ -11,51 +11,51 @@ package indirect enum Change: Hashable, Sendable {
     case unlink(parent: InodeID, name: [UInt8], holders: [SessionID] = [], by: Remover? = nil)
     /// -> done
     case removeDirectory(parent: InodeID, name: [UInt8], by: Remover? = nil)
-    /// `holders`: sessions that have the file open that is replaced. `whiteout`: with its flag, and
-    /// only then. -> done
+    /// `holders`: the sessions that have the replaced file open. `whiteout` is set exactly if
+    /// `flags` has that flag. -> done
     case rename(
         parent: InodeID, name: [UInt8], newParent: InodeID, newName: [UInt8],
         flags: RenameFlags, holders: [SessionID] = [], whiteout: Whiteout? = nil, by: Remover? = nil
     )
     /// -> entry
     case setAttributes(InodeID, AttributeChanges)
-    /// Makes the file exactly `size` long. -> opened; or retry while it has too many cuts, or
-    /// another session may append to it
+    /// Sets the size of the file. -> opened; or retry while the file has too many pending
+    /// truncations, or another session may append to it
     case truncate(InodeID, size: UInt64)
-    /// Makes files long enough, one after the other: at most `Limits.extendedFiles`. `numbers`:
-    /// what writes of this client got in their sets and no extend named yet. -> extended
+    /// Raises the sizes of at most `Limits.extendedFiles` files, in order. `numbers`: the record
+    /// numbers of this client's writes that no `extend` has reported yet. -> extended
     case extend([FileEnd], numbers: [SetNumber] = [])
-    /// Gives the chunks from `first` on these places, one each; a chunk that has a place keeps
-    /// it. -> layout of that range; or retry if a set can't take it
+    /// Assigns one set to each chunk from `first` on. A chunk that has a set keeps it. -> layout of
+    /// that range; or retry if a set cannot take its chunk
     case allocate(InodeID, first: UInt32, sets: [SetID])
     /// -> done
     case setExtendedAttribute(InodeID, name: [UInt8], value: [UInt8], flags: ExtendedFlags)
     /// -> done
     case removeExtendedAttribute(InodeID, name: [UInt8])
-    /// Begins a session; the request's number is ignored, and `nonce` makes retries one.
-    /// -> session
+    /// Opens a session. The request number is ignored, and `nonce` identifies retries. -> session
     case openSession(nonce: UInt64, label: String)
-    /// -> orphans: unlinked files that the session is said to hold open
+    /// -> orphans: the unlinked files that the masters consider open in this session
     case renewSession
-    /// The session holds these unlinked files no longer. -> done
+    /// The session has closed these unlinked files. -> done
     case releaseOrphans([InodeID])
     /// -> done
     case closeSession
     /// -> done or refused
     case operate(Operation)
-    /// Never waits. `waits`: its owner would, so whoever waited before comes first. -> opened, as
-    /// of the grant; or held
+    /// Never blocks. With `waits`, the owner is prepared to wait, so earlier waiters go first.
+    /// -> opened, with the state at the time of the grant; or held
     case lock(FileLock, waits: Bool = false)
-    /// -> done; also where they were not held. One, or up to `Limits.unlocks` of whole files
+    /// Releases one range, or up to `Limits.unlocks` locks of whole files. -> done, even if they
+    /// were not held
     case unlock([FileLock])
-    /// Inodes for the session to make by itself. -> reserved; none where the cell wants every
-    /// change to be on disk before it is answered
+    /// Reserves inode numbers for files that the session creates locally. -> reserved, with no
+    /// inodes if the cell has turned journals off
     case reserve(UInt32)
-    /// When inodes were read, 1 to `Limits.accesses`: that changes nothing else of them, and needs
-    /// no right. Counts if they were not changed since. -> done
+    /// Sets the access times of 1 to `Limits.accesses` inodes, unless they have changed since. It
+    /// changes nothing else, and needs no delegation. -> done
     case access([Access])
-    /// What the session did by itself in directories that it has: 1 to `Limits.journalBatch`, in
-    /// their order. -> done, or the session is over
+    /// The session's local changes in delegated directories, in order. There are 1 to
+    /// `Limits.journalBatch`. -> done; after a failure, the session ends
     case journal([JournalEntry])
     /// Requests delegations, at most `Limits.grantedDirectories`. The first directory may have up
     /// to `names` entries; the others are optional. Requires log format 3. -> delegated
@@ -85,30 +85,28 @@ package indirect enum Change: Hashable, Sendable {
         }
     }
 
-    /// Gives places to so many chunks from `first` on that have none; the leader chooses them.
+    /// Allocates `count` chunks from `first` on, in sets that the leader chooses.
     package static func allocate(_ inode: InodeID, first: UInt32, count: UInt32) -> Change {
         .allocate(inode, first: first, sets: Array(repeating: .none, count: Int(count)))
     }
 }
 
-/// A time at which somebody read an inode.
+/// An update of an inode's access time.
 package struct Access: Hashable, Sendable {
     package var inode: InodeID
     package var time: Timestamp
 
-    /// Both fields at once.
     package init(inode: InodeID, time: Timestamp) {
         self.inode = inode
         self.time = time
     }
 }
 
-/// A change that was made where only one client could, and its time there.
+/// A change that a client made under a delegation, and its time on that client.
 package struct JournalEntry: Hashable, Sendable {
     package var time: Timestamp
     package var change: Change
 
-    /// Both fields at once.
     package init(time: Timestamp, change: Change) {
         self.time = time
         self.change = change
@@ -119,10 +117,9 @@ package struct JournalEntry: Hashable, Sendable {
 package struct Whiteout: Hashable, Sendable {
     package var user: UInt32
     package var group: UInt32
-    /// One that was reserved for the session; nil: the next free one.
+    /// An inode that the session has reserved; nil for the next free one.
     package var inode: InodeID?
 
-    /// All fields at once.
     package init(user: UInt32, group: UInt32, inode: InodeID? = nil) {
         self.user = user
         self.group = group
@@ -133,30 +130,29 @@ package struct Whiteout: Hashable, Sendable {
 /// A new inode and its first name.
 package struct Creation: Hashable, Sendable {
     package var parent: InodeID
-    /// Empty: a file that has none yet, and that the session has open.
+    /// Empty for a nameless file, which the session has open.
     package var name: [UInt8]
     package var kind: FileKind
     /// 12 bits.
     package var mode: UInt16
-    /// What the mode loses, unless the parent says what it shall be (`AccessList`).
+    /// The bits to clear in the mode, unless the parent has a default ACL (`AccessList`).
     package var umask: UInt16
     package var user: UInt32
     /// Replaced by the parent's group where the parent is set-gid.
     package var group: UInt32
-    /// Of a device file, else ignored.
+    /// Only for a device file.
     package var device: UInt32
-    /// Of a symlink, else empty.
+    /// Only for a symbolic link.
     package var target: [UInt8]
-    /// Where a file's first chunk goes; nil or a set that can't take it: no place yet.
+    /// The set for a file's first chunk. If it is nil or cannot take the chunk, none is allocated.
     package var set: SetID?
-    /// The session has the new file open (K13). The leader remembers it; the log does not say it.
+    /// The session has the new file open (K13). Only the leader's memory records this.
     package var isOpen: Bool
     /// Requests a delegation of the new directory, or, from log format 3 on, of the new file.
     package var isHeld: Bool
-    /// One that was reserved for the session; nil: the next free one.
+    /// An inode that the session has reserved; nil for the next free one.
     package var inode: InodeID?
 
-    /// All fields at once.
     package init(
         parent: InodeID, name: [UInt8], kind: FileKind, mode: UInt16, umask: UInt16 = 0,
         user: UInt32 = 0, group: UInt32 = 0, device: UInt32 = 0, target: [UInt8] = [],

@@ -1,6 +1,6 @@
-// The coding of changes, on the wire and in the masters' log: a tag, the fields in order. What was
-// ever encoded stays decodable; new things get new tags. Bounds are those of the format: the rules
-// check their own.
+// The encoding of changes, on the wire and in the masters' log: a tag, and then the fields. Every
+// released encoding stays decodable, so new forms get new tags. The bounds here only protect the
+// decoder. The state machine checks its own, tighter ones.
 
 private enum Bound {
     static let bytes = 128 << 10
@@ -8,7 +8,6 @@ private enum Bound {
 }
 
 extension Change {
-    /// A tag and the fields.
     package func encode(into writer: inout ByteWriter) {
         if let remover = prefixedRemover {
             writer.write(Self.removerTag)
@@ -118,7 +117,7 @@ extension Change {
         }
         self = .journal(
             try reader.readList(bound: Limits.journalBatch) { (reader) throws(DecodeError) in
-                // There is no journal in a journal: what is read is never deeper.
+                // Journals cannot be nested, which bounds the recursion.
                 JournalEntry(
                     time: try reader.readTimestamp(),
                     change: try Change(try reader.read(UInt8.self), from: &reader))
@@ -194,7 +193,7 @@ extension Change {
 }
 
 extension Creation {
-    /// Of one that says more than where and what.
+    /// The tag of a creation with flags, a umask or a reserved inode.
     package static let longTag: UInt8 = 20
 
     fileprivate func encode(into writer: inout ByteWriter) {

@@ -1,16 +1,15 @@
-// What a client has to know of a directory that is there already to have it for itself (K1).
+// The content of an existing directory, which a client receives with its delegation (K1).
 
-/// A name and all that the masters know of what it stands for.
+/// A directory entry with all metadata of its inode.
 package struct KnownName: Hashable, Sendable {
-    /// With attributes.
+    /// It includes the attributes.
     package var entry: DirectoryEntry
-    /// Of a file: its truncation number, and the place of its first chunk.
+    /// For a file, its truncation number and the location of its first chunk.
     package var layout: Layout?
-    /// Of a symlink.
+    /// The target of a symbolic link.
     package var target: [UInt8]
     package var extended: [ExtendedAttribute]
 
-    /// All fields at once.
     package init(
         entry: DirectoryEntry, layout: Layout?, target: [UInt8], extended: [ExtendedAttribute]
     ) {
@@ -19,7 +18,7 @@ package struct KnownName: Hashable, Sendable {
         self.target = target
         self.extended = extended
     }
-    /// About how many bytes it takes.
+    /// The approximate encoded size.
     package var weight: Int {
         200 + entry.name.count + target.count
             + extended.reduce(0) { $0 + 8 + $1.name.count + $1.value.count }
@@ -38,7 +37,6 @@ package struct KnownName: Hashable, Sendable {
     }
 }
 
-/// An extended attribute.
 package struct ExtendedAttribute: Hashable, Sendable {
     package var name: [UInt8]
     package var value: [UInt8]
@@ -50,14 +48,13 @@ package struct ExtendedAttribute: Hashable, Sendable {
     /// The names of an S3 bucket's public policy and lifecycle rules begin with this.
     package static let bucketRulePrefix = Array("security.martlet.s3.".utf8)
 
-    /// Both fields at once.
     package init(name: [UInt8], value: [UInt8]) {
         self.name = name
         self.value = value
     }
 
-    /// The attribute as a copy of its file must get it. A copy has the size and the mtime, but not
-    /// the flag `rewritten`, so the value of an S3 object takes that flag along (G15).
+    /// The attribute for a copy of its file. A copy keeps the size and the mtime, but not the flag
+    /// `rewritten`. The attribute of an S3 object therefore records that flag (G15).
     package func forCopy(of file: Attributes) -> ExtendedAttribute {
         guard file.flags.contains(.rewritten), name == Self.object, value.first == Self.objectTag
         else { return self }
@@ -86,14 +83,13 @@ extension ByteReader {
 /// A page of a directory's names.
 package struct DirectoryContent: Hashable, Sendable {
     package var names: [KnownName]
-    /// No name follows.
+    /// This is the last page.
     package var atEnd: Bool
-    /// The place that the next new name gets.
+    /// The cookie for the directory's next new entry.
     package var nextCookie: UInt64
-    /// Of the directory itself.
+    /// The directory's own extended attributes.
     package var extended: [ExtendedAttribute]
 
-    /// All fields at once.
     package init(
         names: [KnownName], atEnd: Bool, nextCookie: UInt64, extended: [ExtendedAttribute]
     ) {
@@ -109,14 +105,12 @@ package struct DirectoryContent: Hashable, Sendable {
         }
     }
 
-    /// Names, at the end, next cookie, extended attributes.
     package func encode(into writer: inout ByteWriter) {
         writer.writeList(names) { $1.encode(into: &$0) }
         writer.write(atEnd)
         writer.write(nextCookie)
         writer.write(extended)
     }
-    /// Reads what `encode` wrote.
     package init(from reader: inout ByteReader) throws(DecodeError) {
         names = try reader.readList(bound: Limits.directoryPage, KnownName.init(from:))
         atEnd = try reader.readBool()

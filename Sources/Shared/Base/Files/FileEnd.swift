@@ -1,17 +1,16 @@
-// What clients tell of several files at once after they wrote to them, and what becomes of each.
+// The sizes and times that a client commits after it has written to files, and the outcomes.
 
-/// What the acknowledged writes to one file make of it: it is at least `end` long, if
-/// `truncation` is still its truncation number.
+/// The effect of a file's acknowledged writes. The file is at least `end` bytes long, provided that
+/// its truncation number is still `truncation`.
 package struct FileEnd: Hashable, Sendable {
     package var inode: InodeID
     package var end: UInt64
     package var truncation: UInt32
     /// Time of the last of these writes.
     package var modified: Timestamp
-    /// They left holes.
+    /// The writes have left holes.
     package var isSparse: Bool
 
-    /// All fields at once.
     package init(
         inode: InodeID, end: UInt64, truncation: UInt32, modified: Timestamp, isSparse: Bool = false
     ) {
@@ -21,17 +20,16 @@ package struct FileEnd: Hashable, Sendable {
         self.modified = modified
         self.isSparse = isSparse
     }
-    /// Above every size: the mark of holes.
+    /// This bit of the encoded end holds `isSparse`. No size is that large.
     private static let sparse: UInt64 = 1 << 63
 
-    /// 28 bytes.
+    /// Writes 28 bytes.
     package func encode(into writer: inout ByteWriter) {
         writer.write(inode)
         writer.write(end | (isSparse ? Self.sparse : 0))
         writer.write(truncation)
         writer.write(modified)
     }
-    /// Reads what `encode` wrote.
     package init(from reader: inout ByteReader) throws(DecodeError) {
         inode = try reader.read()
         let end = try reader.read(UInt64.self)
@@ -42,14 +40,13 @@ package struct FileEnd: Hashable, Sendable {
     }
 }
 
-/// What became of one of them.
+/// The outcome of an `extend` for one file.
 package enum FileEndOutcome: Hashable, Sendable {
     case done(Attributes)
-    /// The file was truncated since: it is like this now. The layout has no chunks.
+    /// The file was truncated meanwhile, and has this state now. The layout has no chunks.
     case outdated(Attributes, Layout)
     case failed(FileError)
 
-    /// A tag and the fields.
     package func encode(into writer: inout ByteWriter) {
         switch self {
         case .done(let attributes):
@@ -64,7 +61,6 @@ package enum FileEndOutcome: Hashable, Sendable {
             writer.write(error.rawValue)
         }
     }
-    /// Reads what `encode` wrote.
     package init(from reader: inout ByteReader) throws(DecodeError) {
         switch try reader.read(UInt8.self) {
         case 1: self = .done(try Attributes(from: &reader))

@@ -1,4 +1,4 @@
-// The outcomes of file operations that are not success, each with its errno.
+// The errors of file operations, each with its errno.
 
 /// Why a file operation was refused. The raw value is the Linux errno and the coding on the wire.
 package enum FileError: UInt16, Error, Hashable, Sendable, CaseIterable {
@@ -10,11 +10,11 @@ package enum FileError: UInt16, Error, Hashable, Sendable, CaseIterable {
     case interrupted = 4
     /// EIO: data could not be read from any replica, or unwritten data was lost (K6).
     case io = 5
-    /// ENXIO: no data, or no hole, from there on.
+    /// ENXIO: there is no data, or no hole, after the offset.
     case noSuchOffset = 6
     /// E2BIG: an extended attribute list over its bound.
     case listTooLong = 7
-    /// EBADF: a handle that is not open, or not open for this.
+    /// EBADF: the handle is not open, or not open for this operation.
     case badHandle = 9
     /// EAGAIN: overloaded; try again (S10).
     case busy = 11
@@ -42,7 +42,7 @@ package enum FileError: UInt16, Error, Hashable, Sendable, CaseIterable {
     case tooManyLinks = 31
     /// ERANGE: an extended attribute larger than the caller's buffer or the bound.
     case range = 34
-    /// EDEADLK: who has the lock waits for one that the caller has.
+    /// EDEADLK: the lock's holder waits for a lock that the caller holds.
     case deadlock = 35
     /// ENAMETOOLONG: over `Limits.nameLength` bytes.
     case nameTooLong = 36
@@ -68,7 +68,7 @@ package enum FileError: UInt16, Error, Hashable, Sendable, CaseIterable {
     /// The Linux errno.
     package var errno: Int32 { Int32(rawValue) }
 
-    /// Reads two bytes; an unknown error is one too.
+    /// Reads two bytes. Throws for an unknown code.
     package init(from reader: inout ByteReader) throws(DecodeError) {
         self = try reader.readCase("file error")
     }

@@ -1,27 +1,27 @@
-// Locks of files, as clients ask for them and the masters' log has them (K8).
+// File locks, as clients request them and as the masters' log stores them (K8).
 
-/// Locks that see each other; those of other flavours do not.
+/// The kind of a lock. Locks of different flavours never conflict.
 package enum LockFlavour: UInt8, Hashable, Sendable, CaseIterable {
     /// Byte ranges of fcntl, including OFD locks. On a directory, the lock of a mount (K44).
     case posix = 1
-    /// Of whole files.
+    /// The whole-file locks of flock(2).
     case flock = 2
-    /// The client's own, of whole files: who has it may write at their end (K7).
+    /// Internal, on a whole file: its holder may append (K7).
     case append = 3
-    /// The client's own, of directories: who has it changes their names and files by itself, and
-    /// tells of it afterwards (K1).
+    /// Internal, on a directory: the delegation. Its holder changes the directory's entries and
+    /// files locally, and journals these changes (K1).
     case names = 4
-    /// The client's own, of files: who has it may have written and synced what the masters were not
-    /// told of (K5); where it is exclusive, behind the end too.
+    /// Internal, on a file: its holder may have synced writes that it has not reported to the
+    /// masters (K5). Under an exclusive lock, these may also lie beyond the committed size.
     case end = 5
-    /// The client's own, shared, of files: its holder may have overwritten stored content without
+    /// Internal and shared, on a file: its holder may have overwritten stored content without
     /// committing a new mtime (K50).
     case overwrite = 6
-    /// The client's own, of a reserved inode: its holder may write the first chunk before it has
-    /// created the file (K47). The owner is the replica set.
+    /// Internal, on a reserved inode: its holder may write the first chunk before it has created
+    /// the file (K47). The owner is the replica set.
     case placement = 7
 
-    /// A client that has a file for itself decides it, and tells of it afterwards.
+    /// Whether the holder of a file's delegation grants such a lock locally, and journals it.
     package var isForJournals: Bool { self != .append && self != .names }
     /// Whether a program requests it, rather than the client itself.
     package var isOfApplications: Bool { self == .posix || self == .flock }
@@ -29,26 +29,26 @@ package enum LockFlavour: UInt8, Hashable, Sendable, CaseIterable {
     package var isAnnouncement: Bool { self == .overwrite || self == .placement }
 }
 
-/// A lock, asked for or held.
+/// A requested or held lock.
 package struct FileLock: Hashable, Coded {
-    /// The last byte of every file, as Linux says it (OFFSET_MAX).
+    /// The highest offset of a lock: OFFSET_MAX of Linux.
     package static let end = UInt64(Int64.max)
     /// A bit of `process` that no process id has.
     private static let flag: UInt32 = 1 << 31
 
     package var inode: InodeID
     package var flavour: LockFlavour
-    /// Whose it is, within its session; the kernel chooses it.
+    /// Identifies the owner within its session. The kernel chooses it.
     package var owner: UInt64
-    /// From this byte …
+    /// The first byte of the range.
     package var first: UInt64
-    /// … to this one, which belongs to it.
+    /// The last byte of the range, inclusive.
     package var last: UInt64
     package var isExclusive: Bool
-    /// The process that asked, for those who ask whose it is.
+    /// The ID of the requesting process, for F_GETLK.
     package var process: UInt32
 
-    /// All fields at once; the whole file unless given.
+    /// The default range is the whole file.
     package init(
         inode: InodeID, flavour: LockFlavour, owner: UInt64, first: UInt64 = 0,
         last: UInt64 = FileLock.end, isExclusive: Bool = true, process: UInt32 = 0
@@ -62,11 +62,11 @@ package struct FileLock: Hashable, Coded {
         self.process = process
     }
 
-    /// The right over a directory.
+    /// The delegation of a directory.
     package static func names(of directory: InodeID) -> FileLock {
         FileLock(inode: directory, flavour: .names, owner: 0)
     }
-    /// The right to write more than the masters are told of.
+    /// The lock that lets a client sync writes without reporting them to the masters (K5).
     package static func end(of file: InodeID, isLonger: Bool = true) -> FileLock {
         FileLock(inode: file, flavour: .end, owner: 0, isExclusive: isLonger)
     }
@@ -97,12 +97,12 @@ package struct FileLock: Hashable, Coded {
     var needsUpgrade: Bool { flavour.isAnnouncement || process & Self.flag != 0 }
     package var isFileDelegation: Bool { flavour == .end && owner == 1 }
     package var isWhole: Bool { first == 0 && last == Self.end }
-    /// Whether both are of one file and see each other, and have a byte in common.
+    /// Whether both locks have the same file and flavour, and their ranges overlap.
     package func meets(_ other: FileLock) -> Bool {
         inode == other.inode && flavour == other.flavour && first <= other.last
             && other.first <= last
     }
-    /// Whether two owners can't have both.
+    /// Whether the locks conflict if their owners differ.
     package func excludes(_ other: FileLock) -> Bool {
         meets(other) && (isExclusive || other.isExclusive)
     }

@@ -1,34 +1,34 @@
-// What became of a change: as the masters remember it (M12) and as its client hears it.
+// The result of a change, which the masters remember (M12) and send to the client.
 
-/// What a change, or another command of the log, did.
+/// The result of a change, or of another command in the log.
 package indirect enum Outcome: Hashable, Sendable {
     /// Refused; nothing changed.
     case failed(FileError)
-    /// Not now; nothing changed and the number is not used up.
+    /// The client must retry. Nothing changed, and the request number stays unused.
     case retry
     /// The session is unknown or expired: nothing was executed (M12).
     case sessionDead
     /// The number is below the session's first incomplete one: nothing was executed (M12).
     case forgotten
-    /// The servers' side of the state is not as the command assumes: nothing changed.
+    /// The state of the servers or sets differs from what the command assumes; nothing changed.
     case conflict
     /// An operator's change was refused; nothing changed.
     case refused(Refusal)
     case done
     case entry(Attributes)
-    /// The layout covers the first chunk; like all layouts of outcomes it has no `sets` in the
-    /// log's state: the leader adds them to its answer.
+    /// The layout covers the first chunk. In the replicated state, no layout of an outcome has
+    /// `sets`. The leader adds them to its reply.
     case created(Attributes, Layout)
     /// The layout covers the first `Limits.chunksPerAllocation` chunks.
     case opened(Attributes, Layout)
     case layout(Layout)
-    /// For each file what became of it.
+    /// One outcome for each file.
     case extended([FileEndOutcome])
     case session(SessionID, time: Timestamp)
     case orphans([InodeID], time: Timestamp)
     case set(SetConfiguration)
-    /// Another owner's lock is in the way. Nothing changed, but that a whole file's lock of
-    /// another kind is given up, as Linux does it.
+    /// Another owner holds a conflicting lock. Nothing changed, except that the requester loses its
+    /// whole-file lock of the other mode, as on Linux.
     case held(SessionID, FileLock)
     case reserved(Reservation)
     /// The directories that were delegated. The leader replies with their content instead.
@@ -44,12 +44,12 @@ package indirect enum Outcome: Hashable, Sendable {
     case encoding(ChunkLayer, into: ChunkLayer)
 }
 
-/// What a session has to make files with by itself.
+/// The resources with which a session creates files locally.
 package struct Reservation: Hashable, Sendable {
     package var inodes: [InodeID]
     /// The truncation number of a new file.
     package var truncation: UInt32
-    /// Where their first chunks may go: not in the log's state, the leader adds them to its answer.
+    /// The sets for their first chunks. They are not replicated; the leader adds them to its reply.
     package var sets: [SetView]
 
     package init(inodes: [InodeID], truncation: UInt32, sets: [SetView] = []) {
@@ -70,7 +70,6 @@ package struct Reservation: Hashable, Sendable {
 }
 
 extension Outcome {
-    /// A tag and the fields.
     package func encode(into writer: inout ByteWriter) {
         switch self {
         case .failed(let error):

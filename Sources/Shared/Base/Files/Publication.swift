@@ -120,7 +120,6 @@ package struct Publishing: Hashable, Coded {
     }
 
     /// Whether the change only sets the attribute of the existing directory `publication.name`.
-    ///
     package var marksDirectory: Bool { file == nil && publication.directories.isEmpty }
 
     package func encode(into writer: inout ByteWriter) {
@@ -142,7 +141,7 @@ package struct Removal: Hashable, Coded {
     /// If false, no deleted file is kept for a directory or a `TemporaryKind.scratch`.
     package var keepsDeleted: Bool
     /// The removal of a client key's directory fails with `inUse`. Requires
-    /// `Feature.directoryConditions`.
+    /// `Rule.directoryConditions`.
     package var sparesKeys = false
     /// The sessions that may have the file open. The leader adds them.
     package var holders: [SessionID] = []

@@ -75,7 +75,7 @@ package struct ChunkLayer: Hashable, Coded {
 
 /// All layers of one chunk of a file, as of one moment.
 package struct ChunkChain: Hashable, Coded {
-    /// It lists the top layer, if the file has one there, and the sets of as many layers as fit.
+    /// The layout lists the top layer, if the chunk has one, and the sets of as many layers as fit.
     package var layout: Layout
     /// The frozen layers, newest first.
     package var frozen: [ChunkLayer]

@@ -1,4 +1,4 @@
-// The question of what a user may read in a snapshot, and its answer (V38).
+// The query for a user's rights on an object in a snapshot, and its reply (V38).
 
 /// An object in a snapshot.
 package struct SnapshotObject: Hashable, Listed {

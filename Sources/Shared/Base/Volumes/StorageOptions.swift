@@ -26,7 +26,7 @@ package struct StorageOptions: Hashable, Coded {
             media: media ?? outer.media, coldMedia: coldMedia ?? outer.coldMedia)
     }
 
-    /// What these options name, without inheritance.
+    /// These values ignore the enclosing volumes.
     package var ownCode: ErasureCode? { code.flatMap(\.self) }
     package var coldAfter: UInt32 { coldAfterSeconds ?? 3_600 }
     package var medium: Medium? { media.flatMap(\.self) }

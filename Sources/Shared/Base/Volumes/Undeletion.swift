@@ -1,5 +1,4 @@
-// What commands learn about deleted files, and the change that restores one. All of it requires
-// log format 4.
+// The listings of deleted files, and the change that restores one. They require log format 4.
 
 /// Narrows a request to what one user may do below one directory. The client's key applies too.
 package struct UserScope: Hashable, Listed {
@@ -79,7 +78,7 @@ package struct DirectoryProbe: Hashable, Coded {
         case mirror = 1
         case readOnly, immutable, denied
     }
-    /// What a quota leaves.
+    /// The unused part of a quota.
     package struct Room: Hashable, Listed {
         package var volume: VolumeID
         package var free: VolumeUsage
