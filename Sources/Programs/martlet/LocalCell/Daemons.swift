@@ -1,9 +1,10 @@
-// The processes of a cell on this machine: started, recognised, ended.
+// Starts, identifies and stops the processes of a cell on this machine.
 //
 // Invariants:
-//  1. A process is known by its id and its start time; an id that was reused is another process.
-//  2. Only processes that a record of this cell names are signalled. A record is true where it was
-//     written: not in a copy of the folder, nor after a boot.
+//  1. A process is identified by its pid and its start time, so a reused pid is not mistaken for
+//     it.
+//  2. Only processes in this cell's records are signalled. A record is invalid in a copy of the
+//     folder, and after a reboot.
 
 import Base
 import Glibc
@@ -11,20 +12,20 @@ import MartletKit
 import Mount
 import Platform
 
-/// A process that can't be mistaken for a later one with the same id.
+/// Identifies a process, even after its pid has been reused.
 struct ProcessIdentity: Equatable, Sendable {
     var pid: pid_t
     /// Clock ticks since boot, from /proc/PID/stat.
     var startTime: UInt64
 
-    /// The running process with this id; nil if there is none, or only its remains.
+    /// Returns nil if no process has this pid, or if it is a zombie.
     init?(running pid: pid_t) {
         guard let time = MartletKit.startTime(ofProcess: pid) else { return nil }
         self.pid = pid
         startTime = time
     }
 
-    /// What a record in a folder says; nil if there is none that is true.
+    /// Reads the record in a folder; nil if it is missing or invalid.
     init?(recordedIn folder: String) {
         guard let bytes = try? LocalFile.read(folder + "/process", bound: 200) else { return nil }
         let words = bytes.text.split(whereSeparator: { $0 == " " || $0 == "\n" }).map(String.init)
@@ -34,13 +35,12 @@ struct ProcessIdentity: Equatable, Sendable {
         self.pid = pid
         startTime = time
     }
-    /// Writes it.
     func record(in folder: String) throws(MartletError) {
         let words = ["\(pid)", "\(startTime)"] + Self.place(folder)
         let line = words.joined(separator: " ") + "\n"
         try LocalFile.write(Array(line.utf8), to: folder + "/process")
     }
-    /// The boot, and the folder itself, which has the same number after it was moved.
+    /// The boot ID, and the folder's inode number, which a rename preserves and a copy does not.
     private static func place(_ folder: String) -> [String] {
         [thisMachine(), "\(LocalFile.status(folder).map { UInt64($0.st_ino) } ?? 0)"]
     }
@@ -70,12 +70,12 @@ struct ProcessIdentity: Equatable, Sendable {
         while isDying, BootClock.now() < end { usleep(5_000) }
     }
 
-    /// Waits for its end; false if it still runs then.
+    /// Waits for the process to exit. Returns false if it still runs after `limit`.
     func waitForEnd(_ limit: Interval) -> Bool {
         let end = BootClock.now() + limit
         while hasThreads {
             if BootClock.now() > end { return false }
-            // It may be a child of ours.
+            // Reaps the process if it is a child of this one.
             waitpid(pid, nil, WNOHANG)
             usleep(5_000)
         }
@@ -89,23 +89,23 @@ struct Daemon: Sendable {
     /// `master-1`, `chunkserver-1`, `mount`, …
     let name: String
 
-    /// Its process id and nothing else, so that `kill $(cat …)` works.
+    /// The file contains only the pid, so that `kill $(cat …)` works.
     var pidPath: String { "\(folder.path)/pids/\(name)" }
     var logPath: String { "\(folder.folder(of: name))/log" }
     var lossRecord: LossRecord { LossRecord("\(folder.folder(of: name))/lost") }
-    /// Its process, if it runs.
+    /// Nil unless the daemon is running.
     var process: ProcessIdentity? {
         ProcessIdentity(recordedIn: folder.folder(of: name)).flatMap { $0.isAlive ? $0 : nil }
     }
 
-    /// Starts the same program with other arguments.
+    /// Starts the daemon as another process of this program.
     func start(_ arguments: [String], inNewSession: Bool = true) throws(MartletError)
         -> ProcessIdentity
     {
         try LocalFile.makeDirectories(folder.folder(of: name))
         try LocalFile.makeDirectories(folder.path + "/pids")
         for loss in lossRecord.take() { Warnings.report("the earlier mount on \(loss)") }
-        // What the process acknowledges must be found after a power cut.
+        // The daemon's folder must survive a power cut, or the data that it acknowledges is lost.
         try LocalFile.syncDirectory(folder.path)
         let process = try spawn(
             arguments + ["--log", logPath], output: logPath, inNewSession: inNewSession)
@@ -117,7 +117,7 @@ struct Daemon: Sendable {
     /// After SIGTERM, a server would first wait to see whether the cell's mounts end too.
     static let stopSignal = SIGINT
 
-    /// `stopSignal`, some patience, SIGKILL; true if it ended by itself.
+    /// Sends `stopSignal`, and SIGKILL after `patience`. Returns false if SIGKILL was needed.
     func stop(patience: Interval) -> Bool {
         defer {
             unlink(pidPath)
@@ -145,7 +145,7 @@ struct Daemon: Sendable {
         return lines.suffix(count).map { "  \(name): \($0)" }.joined(separator: "\n")
     }
 
-    /// All daemons with a pid file whose name starts so, in order.
+    /// The daemons that have a pid file and whose name has this prefix, in order.
     static func all(in folder: CellFolder, prefix: String) -> [Daemon] {
         guard case .success(let names) = LocalFile.names(in: Array("\(folder.path)/pids".utf8))
         else { return [] }
@@ -154,7 +154,7 @@ struct Daemon: Sendable {
     }
 }
 
-/// Starts this program again, detached, with standard output and error in a file.
+/// Starts another process of this program, which appends its output and its errors to a file.
 func spawn(_ arguments: [String], output: String, inNewSession: Bool = true) throws(MartletError)
     -> ProcessIdentity
 {
@@ -187,7 +187,7 @@ func spawn(
     }
 }
 
-/// A daemon must not hold a pipe or lock of whoever called us.
+/// A daemon must not inherit the pipes and locks of the program that has run this command.
 private func keepFilesFromChildren() {
     guard case .success(let names) = LocalFile.names(in: Array("/proc/self/fd".utf8)) else {
         return

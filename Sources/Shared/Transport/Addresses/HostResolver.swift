@@ -207,7 +207,7 @@ package final class HostResolver: Sendable {
     }
 }
 
-/// Where a host name or an IP address leads from this machine.
+/// The location of a host name or an IP address, relative to this machine.
 package enum HostLocation: Sendable {
     /// 0.0.0.0 or ::, which only a listener can use.
     case wildcard

@@ -1,14 +1,13 @@
-// What this process knows of the machine it runs on, and the ways from here to a peer.
+// The identity and the addresses of this machine, and the routes from it to a peer.
 
 package import Base
 import Glibc
 import NIOCore
 import Wire
 
-/// The machine.
 package enum Machine {
-    /// Random for each boot of the kernel: processes with the same one share its Unix sockets.
-    /// Empty where the kernel does not say.
+    /// The kernel's random boot ID. Processes with the same one can share Unix sockets. It is empty
+    /// if the kernel does not provide it.
     package static let bootID: String = {
         guard let file = fopen("/proc/sys/kernel/random/boot_id", "r") else { return "" }
         defer { fclose(file) }
@@ -40,7 +39,7 @@ extension SocketAddress {
         address.port = port
         return address
     }
-    /// Whether only this machine has it: a Unix socket, or the loopback interface.
+    /// Whether only this machine can reach the address: a Unix socket, or a loopback address.
     var isLocal: Bool {
         guard let host = ipAddress else { return true }
         return host.hasPrefix("127.") || host == "::1" || host.hasPrefix("::ffff:127.")
@@ -48,47 +47,48 @@ extension SocketAddress {
 }
 
 extension PeerAddress {
-    /// Whether others may hear what is said there.
+    /// Whether the traffic to this peer crosses a network, where others could read it.
     var isElsewhere: Bool { usableSocket == nil && isOnNetwork }
-    /// Whether its host and port are more than this machine's own.
+    /// Whether the network address is other than a loopback address.
     package var isOnNetwork: Bool {
         guard let name = NetworkName(network) else { return false }
         return name.literal.map { !$0.isLocal } ?? (name.host != "localhost")
     }
-    /// The Unix socket, where this process can use it: same machine, and a path that fits.
+    /// The Unix socket, if the peer is on this machine and the path is short enough.
     package var usableSocket: String? {
         guard !socket.isEmpty, !machine.isEmpty, machine == Machine.bootID,
             socket.utf8.count <= Self.socketPathBound
         else { return nil }
         return socket
     }
-    /// Where it can be reached from here, the best place first. The same boot id does not mean the
-    /// same files: in a container there may be nothing at the socket's path, or somebody else.
+    /// The addresses to try, best first. The network address remains a fallback even with the same
+    /// boot ID, because in a container the socket's path may be missing or belong to another
+    /// server.
     fileprivate var places: [PeerAddress] {
         let local = usableSocket.map { PeerAddress(network: "", socket: $0, machine: machine) }
         guard !network.isEmpty else { return [local ?? self] }
         return (local.map { [$0] } ?? []) + [PeerAddress(network: network, socket: "", machine: "")]
     }
-    /// Bytes of a Unix socket's path.
+    /// The maximum length of a Unix socket's path, in bytes.
     package static let socketPathBound = 107
-    /// For people: where this process reaches it.
+    /// The address that this process uses, for messages.
     package var display: String { usableSocket ?? (network.isEmpty ? socket : network) }
 }
 
-/// A way to a peer: by its socket or over the network, and in which version of the protocol.
+/// A route to a peer: its Unix socket or its network address, and a protocol version.
 package struct Way: Hashable, Sendable {
     package let address: PeerAddress
     package let version: UInt16
 
-    /// The best way.
+    /// The first route to try.
     package init(to peer: PeerAddress) { self.init(peer.places[0], Hello.versions.upperBound) }
     private init(_ address: PeerAddress, _ version: UInt16) {
         self.address = address
         self.version = version
     }
 
-    /// What to try when this one failed: the version before, where somebody of an older release
-    /// answered, else the next place. Nil: nothing else is worth a try.
+    /// The route to try after a failure. That is the previous protocol version if the peer refused
+    /// this one, and otherwise the next address. Nil if no other route can help.
     package func next(after error: TransportError, to peer: PeerAddress) -> Way? {
         if case .refused(.version, _) = error, version > Hello.versions.lowerBound {
             return Way(address, version - 1)

@@ -1,5 +1,5 @@
-// Connections to peers: by Unix socket on the same machine, else, or where that leads to
-// nobody or somebody else, by TCP.
+// Opens connections to peers. It uses the Unix socket of a peer on the same machine. It uses TCP
+// for other peers, and if that socket is dead or belongs to another server.
 
 package import Base
 import Glibc
@@ -16,9 +16,7 @@ package final class Dialer: Sendable {
     /// The number of descriptors that this process may open.
     package static var descriptorLimit: Int { Int(getdtablesize()) }
 
-    /// Who dials.
     package let credentials: Credentials
-    /// What happened to its connections.
     package let counters: TransportCounters
     /// The loop of the links that `dial` makes. `connect` uses all loops of the dialer in turn.
     package let eventLoop: any EventLoop
@@ -26,11 +24,11 @@ package final class Dialer: Sendable {
     private let secure: SecureSide
     private let resolver: HostResolver
 
-    /// A dialer with an event loop, and a thread for it, of its own; end it with `shutDown`.
+    /// Starts a thread with the dialer's own event loop. The caller must call `shutDown`.
     package convenience init(identity: PeerIdentity, keys: KeyRing) {
         self.init(credentials: Credentials(identity: identity, keys: keys))
     }
-    /// A dialer with its own event loops, each on a thread; end it with `shutDown`.
+    /// Starts the dialer's own event loops, each on a thread. The caller must call `shutDown`.
     package convenience init(
         credentials: Credentials, resolver: HostResolver = .system, loops: Int = 1
     ) {
@@ -46,7 +44,7 @@ package final class Dialer: Sendable {
             credentials: credentials, on: group.next(), counters: TransportCounters(),
             ownGroup: group)
     }
-    /// A dialer on somebody's event loop.
+    /// Uses an existing event loop.
     package convenience init(
         credentials: Credentials, on eventLoop: any EventLoop, counters: TransportCounters
     ) {
@@ -68,8 +66,8 @@ package final class Dialer: Sendable {
         ownGroup?.shutDown()
     }
 
-    /// Starts a connection on this dialer's loop, on which it must be called. The owner hears
-    /// `linkOpened` or `linkClosed`. `expects` judges who answers, beyond the cell.
+    /// Starts a connection. It must be called on the dialer's loop. The owner then receives
+    /// `linkOpened` or `linkClosed`. `expects` checks the peer's identity, in addition to its cell.
     package func dial(
         _ way: Way, owner: any LinkOwner,
         expects: (@Sendable (PeerIdentity) -> Bool)? = nil
@@ -92,7 +90,7 @@ package final class Dialer: Sendable {
             if isSecure { try handlers.addHandler(secure.handler()) }
             try handlers.addHandler(link)
         }
-        // The owner must not hear of a failure before it has the link.
+        // The owner must not be notified of a failure before this function has returned the link.
         let fail: @Sendable (any Error) -> Void = { error in
             link.eventLoop.execute { link.failed(.init(connecting: link.name, error)) }
         }
@@ -133,14 +131,14 @@ package final class Dialer: Sendable {
                 ? .silent(address: address.display, time: limit) : error
         }
     }
-    /// Connects, by the first way that leads there, and tells the result on the event loop.
+    /// Tries each route in turn, and calls `result` on the event loop.
     package func connect(
         to address: PeerAddress, expects: (@Sendable (PeerIdentity) -> Bool)? = nil,
         result: @escaping @Sendable (Result<PeerConnection, TransportError>) -> Void
     ) {
         connect(by: Way(to: address), to: address, expects: expects, result: result)
     }
-    /// The same, beginning with this way.
+    /// Like `connect(to:expects:result:)`, but begins with this route.
     package func connect(
         by way: Way, to address: PeerAddress, expects: (@Sendable (PeerIdentity) -> Bool)? = nil,
         result: @escaping @Sendable (Result<PeerConnection, TransportError>) -> Void

@@ -1,7 +1,7 @@
 // Parses the received bytes of a connection into frames.
 //
 // Invariants:
-//  1. No memory is set aside for a frame before its header is checked (Wire/Frame.swift).
+//  1. No memory is allocated for a frame before its header is checked (Wire/Frame.swift).
 //  2. Large payloads are received into the frame's own array (SharedBytes). All other bytes are
 //     copied once.
 //  3. The parser runs no callback, so accesses to its fields cannot overlap.
@@ -10,30 +10,30 @@ import Base
 import NIOCore
 import Wire
 
-/// Cuts frames out of the bytes of one connection. Lives on the connection's event loop, where it
-/// also says where the next bytes are to be received.
+/// The frame parser of one connection, confined to its event loop. It also provides the buffers for
+/// the connection's reads.
 final class FrameParser: RecvByteBufferAllocator, @unchecked Sendable {
-    /// Bytes that are received at once outside of a large payload.
+    /// The size of a read outside a large payload.
     private static let scratch = 16 << 10
-    /// SwiftNIO keeps the first buffers of a connection: small ones.
+    /// SwiftNIO keeps the first buffers of a connection for reuse, so these are small.
     private static let keptBuffers = 16
     private static let keptBuffer = 2 << 10
 
-    /// Frames with a longer head, or with a payload while this is below `Limits.frameHead`, are
-    /// refused: strangers get little memory.
+    /// Frames with a longer head are refused. While this is below `Limits.frameHead`, so are frames
+    /// with a payload. An unauthenticated peer therefore gets little memory.
     @exclusivity(unchecked) var headBound = Limits.handshakeHead
     @exclusivity(unchecked) private var headerBytes: [UInt8] = []
     @exclusivity(unchecked) private var header: FrameHeader?
     @exclusivity(unchecked) private var head: [UInt8] = []
-    /// Has its whole length from the start; `filled` bytes of it are there.
+    /// It is allocated at its full length, of which `filled` bytes have arrived.
     @exclusivity(unchecked) private var payload: ArraySlice<UInt8> = []
     @exclusivity(unchecked) private var filled = 0
     private var buffers = 0
 
-    /// Whether a frame has begun and not ended.
+    /// Whether only a part of a frame has arrived.
     var isInFrame: Bool { header != nil || !headerBytes.isEmpty }
 
-    /// Takes bytes from `buffer`; nil when they ended before the frame did.
+    /// Consumes bytes from `buffer`. Returns nil if the frame is still incomplete.
     func next(_ buffer: inout ByteBuffer) throws(DecodeError) -> Frame? {
         let current: FrameHeader
         if let header {
@@ -105,7 +105,7 @@ final class FrameParser: RecvByteBufferAllocator, @unchecked Sendable {
                 guard let from = raw.baseAddress, let start = target.baseAddress,
                     from != start + filled
                 else { return }
-                // Nobody else knows of the array yet (SharedBytes, 2).
+                // Only the parser refers to the array yet (SharedBytes, invariant 2).
                 UnsafeMutableRawPointer(mutating: start + filled)
                     .copyMemory(from: from, byteCount: count)
             }
@@ -114,7 +114,7 @@ final class FrameParser: RecvByteBufferAllocator, @unchecked Sendable {
         filled += count
     }
 
-    // Where the next bytes go.
+    // MARK: Receive buffers
 
     /// The rest of a large payload, or room for some small frames.
     func buffer(allocator: ByteBufferAllocator) -> ByteBuffer {

@@ -1,18 +1,18 @@
 // One connection on its event loop: frames, handshake, deadlines.
 //
 //  phase        event                     next
-//  waiting      connected                 handshake (the caller says hello)
-//  handshake    proofs right              open; the owner hears `linkOpened`
+//  waiting      connected                 handshake (the caller sends its hello)
+//  handshake    proofs verified           open; the owner gets `linkOpened`
 //  handshake    2 s passed                closed
-//  any          bad frame, refusal        leaving: tells the peer, reads nothing any more
+//  any          bad frame, refusal        leaving: notifies the peer, and ignores further input
 //  any          closed by this side       leaving, until TLS has shut down
 //  leaving      0.5 s passed              closed
-//  any          the socket is gone        closed; the owner hears `linkClosed`, once
+//  any          the socket is gone        closed; the owner gets `linkClosed`, once
 //
 // Invariants:
-//  1. Everything here happens on the link's event loop; that is what makes it Sendable.
-//  2. The owner gets frames only of a link that is open, in the order they were sent.
-//  3. After `linkClosed` the owner hears nothing more of the link.
+//  1. A link is confined to its event loop, which makes it Sendable.
+//  2. The owner receives frames only while the link is open, and in the order of sending.
+//  3. `linkClosed` is the last call that the owner receives.
 //  4. No access to an unchecked field calls the owner or the channel, so two cannot overlap.
 
 import Base
@@ -24,21 +24,19 @@ import NIOSSL
 import Synchronization
 package import Wire
 
-/// Who uses a link. All calls come on the link's event loop.
+/// The user of a link. All calls are made on the link's event loop.
 package protocol LinkOwner: AnyObject, Sendable {
-    /// May refuse a caller that has proved who it is, before it counts as connected.
+    /// May refuse an authenticated caller before it counts as connected.
     func admit(_ peer: ProvenPeer) -> Refused?
-    /// The handshake is over; `link.peer` is set.
+    /// The handshake is complete, and `link.peer` is set.
     func linkOpened(_ link: Link)
-    /// A frame came.
     func linkReceived(_ frame: Frame, on link: Link)
-    /// The link ended, before or after it was open; what was sent may be lost.
+    /// The link has closed, possibly before it was open. Frames that were sent may be lost.
     func linkClosed(_ link: Link, because error: TransportError)
 }
 
 /// One connection; see the table above.
 package final class Link: ChannelInboundHandler, @unchecked Sendable {
-    /// Raw bytes come from the socket.
     package typealias InboundIn = ByteBuffer
 
     private enum Phase {
@@ -53,21 +51,20 @@ package final class Link: ChannelInboundHandler, @unchecked Sendable {
     private static let leavingTime = TimeAmount.milliseconds(500)
     private static var trackedBatch: Int { 32 << 10 }
 
-    /// Where everything of this link happens.
     package let eventLoop: any EventLoop
-    /// The address that was dialed, or the peer's; for people.
+    /// The dialed address, or that of the caller, for messages.
     package let name: String
     /// Set when the link is open.
     package private(set) var peer: ProvenPeer?
     /// Bytes that were given to `send` and have not reached the kernel, plus up to
     /// `trackedBatch` that may have.
     package var unsentBytes: Int { unsent }
-    /// When something came last.
+    /// The time of the last read.
     @exclusivity(unchecked) package private(set) var lastRead = NIODeadline.now()
-    /// Whether reading is paused, to hold the peer back. Not for longer than a second or so: bytes
-    /// that nobody reads count as unheard at the peer (TCP_USER_TIMEOUT).
+    /// Whether reading is paused for backpressure. A pause must not last much longer than a second,
+    /// because unread bytes count toward the peer's TCP_USER_TIMEOUT.
     package private(set) var isPaused = false
-    /// Of the owner's own; a number that names the link there.
+    /// The owner's identifier for the link.
     package var tag: ConnectionID {
         get { ownerTag }
         set { ownerTag = newValue }
@@ -76,7 +73,7 @@ package final class Link: ChannelInboundHandler, @unchecked Sendable {
     var onFailedHandshake: (() -> Void)?
 
     private let counters: TransportCounters
-    /// Its bytes come through TLS.
+    /// The link uses TLS.
     private let isSecure: Bool
     @exclusivity(unchecked) private var owner: (any LinkOwner)?
     @exclusivity(unchecked) private var phase = Phase.waiting
@@ -92,7 +89,7 @@ package final class Link: ChannelInboundHandler, @unchecked Sendable {
     /// The bytes that were written since the last write with a promise.
     @exclusivity(unchecked) private var untrackedBytes = 0
     private var error: TransportError?
-    /// By which key it was opened.
+    /// The key that authenticated the link.
     @exclusivity(unchecked) private var pass: KeyRing.Pass?
     /// When `delayAcknowledgements` next sets the socket option; never on a Unix socket.
     private var nextAcknowledgementDelay = NIODeadline.distantFuture
@@ -131,10 +128,10 @@ package final class Link: ChannelInboundHandler, @unchecked Sendable {
 
     /// Whether frames can be sent.
     package var isOpen: Bool { if case .open = phase { true } else { false } }
-    /// Whether the owner has heard `linkClosed`.
+    /// Whether the owner has received `linkClosed`.
     var isClosed: Bool { if case .closed = phase { true } else { false } }
 
-    /// Gathers a frame; it leaves with the next `flush`. Dropped unless the link is open. An
+    /// Queues a frame for the next `flush`. The frame is dropped unless the link is open. An
     /// oversized frame is dropped and logged, and the link stays open for other messages.
     package func send(_ frame: Frame) {
         guard isOpen else { return }
@@ -167,7 +164,7 @@ package final class Link: ChannelInboundHandler, @unchecked Sendable {
         // This fails only on a closed channel.
         try? context?.channel.syncOptions?.setOption(.tcpOption(Self.quickAck), value: 0)
     }
-    /// Ends the link; the owner hears `linkClosed`.
+    /// Closes the link. The owner then receives `linkClosed`.
     package func close(because error: TransportError = .closed("by this side")) {
         if self.error == nil { self.error = error }
         if let context {
@@ -179,7 +176,7 @@ package final class Link: ChannelInboundHandler, @unchecked Sendable {
             finish()
         }
     }
-    /// Tells the peer why, and ends the link.
+    /// Sends the reason to the peer, and closes the link.
     package func refuse(_ refusal: Refused) {
         guard let context, error == nil else { return close() }
         error = .refused(refusal.reason, refusal.text)
@@ -187,8 +184,8 @@ package final class Link: ChannelInboundHandler, @unchecked Sendable {
         gather(refusal.frame())
         queue.stopPacing()
         flush()
-        // Closing at once would reset the connection where bytes of the peer are unread, and
-        // the reset would overtake the refusal.
+        // With unread bytes from the peer, an immediate close would reset the connection. The reset
+        // could overtake the refusal.
         context.close(mode: .output, promise: nil)
         eventLoop.scheduleTask(in: Self.leavingTime) { self.context?.close(promise: nil) }
     }
@@ -199,7 +196,7 @@ package final class Link: ChannelInboundHandler, @unchecked Sendable {
     }
     /// Notes that the owner will call `flush`. Returns false if it has already said so.
     package func expectFlush() -> Bool { !exchange(&awaitsFlush, with: true) }
-    /// Sends the gathered frames.
+    /// Sends the queued frames.
     package func flush() {
         awaitsFlush = false
         // A batch usually completes within its write. The loop then continues without recursion.
@@ -249,13 +246,11 @@ package final class Link: ChannelInboundHandler, @unchecked Sendable {
     }
 }
 
-// What the channel says.
+// MARK: Events from SwiftNIO
 extension Link {
-    /// Called by SwiftNIO.
     package func handlerAdded(context: ChannelHandlerContext) { self.context = context }
-    /// Called by SwiftNIO.
     package func handlerRemoved(context: ChannelHandlerContext) {
-        // A connection that was never made ends with the reason, by `failed`.
+        // If the connection was never established, `failed` closes the link with the reason.
         if case (.waiting, .calling, nil) = (phase, opening, error) {
             self.context = nil
         } else {
@@ -263,7 +258,6 @@ extension Link {
         }
     }
 
-    /// Called by SwiftNIO.
     package func channelActive(context: ChannelHandlerContext) {
         guard case .waiting = phase, error == nil else { return close() }
         phase = opening
@@ -272,21 +266,21 @@ extension Link {
         eventLoop.scheduleTask(in: Self.handshakeTime) { self.endSlowHandshake() }
         context.fireChannelActive()
     }
-    /// Room for several frames of block bytes, so that each wake-up moves as much as it can: by
-    /// default a Unix socket holds less than two. They are read where the parser wants them.
+    /// Enlarges a Unix socket's buffer to several data frames, so that each wake-up moves more. The
+    /// default holds less than two. Without TLS, reads go directly into the parser's buffers.
     private func prepareSocket(_ channel: any Channel) {
         guard let options = channel.syncOptions else { return }
         let isLocal = [channel.localAddress, channel.remoteAddress].contains {
             $0?.protocol == .unix
         }
-        // All fail only on a channel that is closed. The kernel sizes TCP's buffers itself.
+        // These calls fail only on a closed channel. The kernel sizes TCP's buffers itself.
         if isLocal {
             try? options.setOption(.socketOption(.so_sndbuf), value: Self.socketBytes)
         } else {
             try? options.setOption(.tcpOption(Self.userTimeout), value: Self.unheardTime)
             nextAcknowledgementDelay = .distantPast
         }
-        // What comes encrypted is decrypted elsewhere first.
+        // Ciphertext cannot be read into the parser's buffers.
         if isSecure {
             try? options.setOption(.recvAllocator, value: Self.encryptedReads)
             try? channel.pipeline.syncOperations.addHandler(CiphertextSlicer(), position: .first)
@@ -305,18 +299,15 @@ extension Link {
         AdaptiveRecvByteBufferAllocator(minimum: 2 << 10, initial: 16 << 10, maximum: 256 << 10)
     }
 
-    /// Called by SwiftNIO.
     package func channelInactive(context: ChannelHandlerContext) {
         if error == nil, parser.isInFrame { counters.badFrames.add(1, ordering: .relaxed) }
         finish()
         context.fireChannelInactive()
     }
-    /// Called by SwiftNIO.
     package func errorCaught(context: ChannelHandlerContext, error: any Error) {
         close(because: (error as? NIOSSLError)?.failure ?? .closed(describe(error)))
     }
 
-    /// Called by SwiftNIO.
     package func channelRead(context: ChannelHandlerContext, data: NIOAny) {
         var buffer = unwrapInboundIn(data)
         lastRead = .now()
@@ -410,7 +401,7 @@ extension Frame {
     }
 }
 
-/// What the system said, for people.
+/// The system's description of an error, for messages.
 func describe(_ error: any Error) -> String {
     switch error {
     case let error as IOError: String(cString: strerror(error.errnoCode))

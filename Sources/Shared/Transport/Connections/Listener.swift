@@ -1,9 +1,9 @@
-// Takes connections on a TCP port, a Unix socket or both, and makes a link of each.
+// Accepts connections on a TCP port, a Unix socket or both, and creates a link for each.
 //
 // Invariants:
-//  1. Nothing a caller sends closes the listener, or costs more than `Limits.handshakeHead` bytes
-//     before the caller has proved that it has the cell key.
-//  2. A Unix socket in the way is removed only when nobody answers on it.
+//  1. No input from a caller closes the listener. Until it is authenticated, a caller costs at most
+//     `Limits.handshakeHead` bytes.
+//  2. An existing Unix socket is removed only if no process listens on it.
 //  3. A caller beyond the connection limit is refused with the reason. Only beyond a further
 //     `refusalRoom` connections is it disconnected without one.
 
@@ -19,7 +19,7 @@ import Wire
 package final class Listener: Sendable {
     private static let refusalRoom = 256
 
-    /// Where it listens: the port is the real one where 0 was asked for.
+    /// The bound address. If port 0 was requested, it has the port that the kernel chose.
     package let address: PeerAddress
     private let channels: [any Channel]
     /// The bound `host:port`s that other machines can reach.
@@ -32,10 +32,10 @@ package final class Listener: Sendable {
         self.channels = channels
     }
 
-    /// Opens `network` (`host:port`) and `socket` (a path), each unless empty. Links live on
-    /// `eventLoop` and belong to `owner`; browsers get `pages`. Blocks; not for event loops.
-    /// `names`: other `host:port`s of it, for its certificate and for callers on this machine.
-    /// Error: cannotListen, which names the address.
+    /// Listens on `network` (`host:port`) and on `socket` (a path), unless they are empty. Links
+    /// run on `eventLoop`, and belong to `owner`. `pages` answers HTTP requests. `names` are the
+    /// server's other addresses, for its certificate and for callers on this machine.
+    /// The call blocks, so it must not run on an event loop. It throws `cannotListen`.
     package static func open(
         network: String, socket: String, credentials: Credentials, owner: any LinkOwner,
         counters: TransportCounters, on eventLoop: any EventLoop, names: [String] = [],
@@ -62,7 +62,7 @@ package final class Listener: Sendable {
         var channels: [any Channel] = []
         var address = PeerAddress(network: "", socket: socket, machine: Machine.bootID)
         do throws(TransportError) {
-            // Peers try the socket first: it is there before the port is.
+            // Peers try the Unix socket first, so it is bound before the port.
             if !socket.isEmpty {
                 try clear(socket)
                 channels.append(
@@ -89,7 +89,7 @@ package final class Listener: Sendable {
         }
         return Listener(address: address, channels: channels)
     }
-    /// Takes no more connections; those that are open stay. Removes the Unix socket.
+    /// Stops accepting connections, and removes the Unix socket. Existing connections stay open.
     package func close() {
         for channel in channels { channel.close(promise: nil) }
         if !address.socket.isEmpty { unlink(address.socket) }
@@ -162,7 +162,7 @@ package final class Listener: Sendable {
             .serverChannelOption(.backlog, value: 1_024)
             .serverChannelOption(.socketOption(.so_reuseaddr), value: 1)
             .serverChannelInitializer { channel in
-                // Out of file descriptors: waits a second instead of spinning.
+                // Without free descriptors, this handler waits a second instead of spinning.
                 channel.eventLoop.makeCompletedFuture {
                     try channel.pipeline.syncOperations.addHandler(AcceptBackoffHandler())
                 }

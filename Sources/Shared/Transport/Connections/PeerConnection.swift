@@ -1,9 +1,9 @@
-// A connection for ordinary threads: calls by request id, many at once, over one link.
+// A connection for ordinary threads. It multiplexes calls over one link by their request IDs.
 //
 // Invariants:
 //  1. Every request that was accepted ends exactly once: with its last reply or with an error.
-//  2. A request without an answer has an unknown outcome (S7): no error here means "not done",
-//     but `overloaded`, with which nothing was sent.
+//  2. An unanswered request has an unknown outcome (S7). Only the error `overloaded` guarantees
+//     that nothing was sent.
 //  3. At most `Limits.requestsPerConnection` requests and `Limits.unsentBytes` bytes wait (S10).
 
 package import Base
@@ -15,7 +15,7 @@ package import Wire
 package final class PeerConnection: LinkOwner, Sendable {
     private typealias Reply = Result<Frame, TransportError>
     private enum Receiver {
-        /// A thread that takes replies until it has the last.
+        /// A thread that blocks until it has the last reply.
         case waiter(Waiter<Reply>)
         case closure(
             deadline: Instant, isLast: @Sendable (Frame) -> Bool,
@@ -26,9 +26,9 @@ package final class PeerConnection: LinkOwner, Sendable {
         var lastRequest: UInt64 = 0
         var outbox: [Frame] = []
         var outboxBytes = 0
-        /// Somebody asked the loop to send the outbox.
+        /// A task that sends the outbox is scheduled.
         var isSending = false
-        /// Somebody asked the loop to look for requests that took too long.
+        /// A task that expires overdue requests is scheduled.
         var isSweeping = false
         var peer: ProvenPeer?
         var end: TransportError?
@@ -49,20 +49,20 @@ package final class PeerConnection: LinkOwner, Sendable {
         self.opened = opened
         link = NIOLoopBoundBox.makeBoxSendingValue(nil, eventLoop: eventLoop)
     }
-    /// On the loop: the link that is being dialed.
+    /// Sets the link that is being dialed. It must be called on the event loop.
     func attach(_ link: Link) {
         if state.withLock({ $0.end == nil }) { self.link.value = link }
     }
 
-    /// Who answered; nil before the handshake is over.
+    /// The peer's identity; nil until the handshake is complete.
     package var peer: PeerIdentity? { state.withLock { $0.peer?.identity } }
-    /// Of the protocol, as both sides speak it.
+    /// The negotiated protocol version.
     package var version: UInt16 {
         state.withLock { $0.peer?.version } ?? Hello.versions.lowerBound
     }
     /// Whether requests can still be made.
     package var isOpen: Bool { state.withLock { $0.end == nil && $0.peer != nil } }
-    /// Why it ended; nil while it has not.
+    /// Why the connection has closed; nil until then.
     package var end: TransportError? { state.withLock { $0.end } }
 
     /// Ends the connection; requests that wait fail with `closed`.
@@ -70,8 +70,8 @@ package final class PeerConnection: LinkOwner, Sendable {
         eventLoop.execute { self.link.value?.close() }
     }
 
-    /// Sends a request and waits for its reply. The frame's request id is chosen here.
-    /// `isCancelled` is asked every 100 ms at least. Not for event loops.
+    /// Assigns a request ID, sends the request and waits for its reply. It polls `isCancelled` at
+    /// least every 100 ms. It must not run on an event loop.
     /// Errors: timedOut, closed, refused, cancelled, overloaded.
     package func call(
         _ frame: Frame, timeout: Interval, isCancelled: () -> Bool = { false }
@@ -84,8 +84,8 @@ package final class PeerConnection: LinkOwner, Sendable {
         guard let reply else { throw .closed("without a reply") }
         return reply
     }
-    /// Sends a request and gives each reply to `receive`, on the calling thread, until it says
-    /// that one was the last. Errors as `call`.
+    /// Like `call`, for a request with several replies. It passes each reply to `receive` on the
+    /// calling thread, until that returns true.
     package func call(
         _ frame: Frame, timeout: Interval, isCancelled: () -> Bool = { false },
         receive: (Frame) -> Bool
@@ -99,10 +99,10 @@ package final class PeerConnection: LinkOwner, Sendable {
             if receive(try reply.get()) { return }
         }
     }
-    /// Sends a request; `receive` gets each reply on the event loop (it must not block there)
-    /// until `isLast` is true of one, or an error. Where nothing was sent, it gets the error
-    /// at once, on the calling thread. What is not `isUrgent` leaves with the next request, or
-    /// 50 ms later. Errors as `call`, but for `cancelled`.
+    /// Sends a request without waiting. `receive` gets each reply up to the one that satisfies
+    /// `isLast`, or an error. It runs on the event loop, and must not block. If nothing was sent,
+    /// it gets the error at once, on the calling thread. A request that is not urgent is sent with
+    /// the next one, or after 50 ms. The errors are those of `call`, except `cancelled`.
     package func start(
         _ frame: Frame, timeout: Interval, isUrgent: Bool = true,
         isLast: @escaping @Sendable (Frame) -> Bool = { _ in true },
@@ -149,11 +149,11 @@ package final class PeerConnection: LinkOwner, Sendable {
         return request
     }
 
-    // On the loop from here on.
+    // The remaining functions run on the event loop.
 
     private func sendOutbox() {
         guard let link = link.value else { return }
-        // A peer that does not read: the rest waits in the outbox, where its bound is.
+        // While the peer does not read, frames stay in the outbox, which is bounded.
         guard link.unsentBytes < Limits.unsentBytes / 8 else {
             eventLoop.scheduleTask(in: .milliseconds(1)) { self.sendOutbox() }
             return
@@ -200,14 +200,13 @@ package final class PeerConnection: LinkOwner, Sendable {
         }
     }
 
-    /// A dialed peer is judged by `expects`.
+    /// For an outgoing connection, `expects` checks the peer instead.
     package func admit(_ peer: ProvenPeer) -> Refused? { nil }
-    /// The handshake is over.
     package func linkOpened(_ link: Link) {
         state.withLock { $0.peer = link.peer }
         opened(.success(self))
     }
-    /// Gives a reply to who asked; nobody may wait for it any more.
+    /// Delivers a reply to its caller. Drops it if the request has already ended.
     package func linkReceived(_ frame: Frame, on link: Link) {
         let receiver: Receiver? = state.withLock { state in
             guard let receiver = state.receivers[frame.request] else { return nil }
@@ -218,7 +217,7 @@ package final class PeerConnection: LinkOwner, Sendable {
         }
         if let receiver { deliver(.success(frame), to: receiver) }
     }
-    /// Fails every request that waits.
+    /// Fails all pending requests.
     package func linkClosed(_ link: Link, because error: TransportError) {
         self.link.value = nil
         let (wasOpen, receivers) = state.withLock { state in

@@ -1,18 +1,17 @@
-// Memory of Swift arrays that SwiftNIO reads from and writes to: stored bytes go from the array to
-// the socket, and from the socket into the array, without a copy on the way. Measured, such copies
-// were a fifth of the CPU of a sequential write.
+// Zero-copy socket I/O: SwiftNIO sends from the memory of Swift arrays, and receives into it. In
+// measurements, the copies took a fifth of the CPU time of a sequential write.
 //
-// A `ByteBuffer` is made over the array's own object: its memory begins there and ends with the
-// bytes, and it holds the object until nobody needs it any more.
+// A `ByteBuffer` wraps the array's heap object. The buffer's memory starts at that object, and ends
+// with the bytes. The buffer retains the object.
 //
 // Invariants:
-//  1. Bytes that are sent are never changed: the array is held, so whoever changes it gets a copy.
-//  2. Bytes that are received are written before anybody but the parser knows of the array.
+//  1. Bytes that are being sent never change. The array is retained, so a mutation copies it.
+//  2. Received bytes are written while only the parser refers to the array.
 
 @_spi(CustomByteBufferAllocator) import NIOCore
 
-/// Releases an array's object. Such a buffer is never grown: what is sent is only read, and what
-/// is received has its size.
+/// Releases an array's heap object. Such a buffer never grows, because an outgoing one is only
+/// read, and an incoming one already has its final size.
 private let arrayAllocator = ByteBufferAllocator(
     allocate: { _ in preconditionFailure("a shared buffer is copied") },
     reallocate: { _, _, _ in preconditionFailure("a shared buffer grows") },
@@ -20,14 +19,14 @@ private let arrayAllocator = ByteBufferAllocator(
     copy: { $0.copyMemory(from: $1, byteCount: $2) })
 
 extension ByteBuffer {
-    /// The bytes of a slice where they are; nil where its memory is not an array's.
-    /// Unless `isFilled`, they are room to be received into.
+    /// Wraps a slice without a copy; nil if its memory does not belong to an array. If `isFilled`
+    /// is false, the buffer is empty, and receives into the slice.
     init?(sharing bytes: ArraySlice<UInt8>, isFilled: Bool = true) {
         guard let owner = bytes._owner, let start = bytes.withUnsafeBytes({ $0.baseAddress })
         else { return nil }
         let object = Unmanaged.passUnretained(owner).toOpaque()
         let from = start - UnsafeRawPointer(object)
-        // The elements of an array lie in its object, behind a header of some words.
+        // The elements of an array follow a short header in its heap object.
         guard (1...2 << 20).contains(from) else { return nil }
         _ = Unmanaged.passRetained(owner)
         let end = from + bytes.count

@@ -1,11 +1,11 @@
-// What happened to the connections of a process, counted for logs and status.
+// The connection statistics of a process, for logs and status reports.
 
 import Synchronization
 
-/// Counts at one moment, since the start of the process.
+/// A snapshot of the counters, which start with the process.
 package struct TransportStatistics: Hashable, Sendable {
-    /// Frames that did not decode, were out of place, or were cut off by the connection's end;
-    /// each ended its connection. Also outgoing frames that were dropped for their size.
+    /// Frames that were malformed, unexpected or incomplete when the connection ended. Each closed
+    /// its connection. Outgoing frames that were dropped for their size also count.
     package var badFrames: UInt64
     /// Handshakes that this side refused, or that took too long.
     package var refusedHandshakes: UInt64
@@ -13,7 +13,7 @@ package struct TransportStatistics: Hashable, Sendable {
     package var accepted: UInt64
     /// Accepted connections that are open now.
     package var open: UInt64
-    /// Bytes that came and went.
+    /// The bytes that were received and sent.
     package var received: UInt64
     package var sent: UInt64
 }
@@ -26,13 +26,11 @@ package final class TransportCounters: Sendable {
     let open = Atomic<UInt64>(0)
     let received = Atomic<UInt64>(0)
     let sent = Atomic<UInt64>(0)
-    /// Connections of browsers.
+    /// Open HTTP connections.
     let pages = Atomic<UInt64>(0)
 
-    /// All zero.
     package init() {}
 
-    /// The counts now.
     package var statistics: TransportStatistics {
         TransportStatistics(
             badFrames: badFrames.load(ordering: .relaxed),

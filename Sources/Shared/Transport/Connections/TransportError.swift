@@ -1,17 +1,16 @@
-// Why a connection, or a call over it, came to nothing.
+// The errors of connections and of the calls over them.
 
 package import Base
 package import Wire
 
-/// Why a connection, or a call over it, came to nothing.
 package enum TransportError: Error, Hashable, Sendable, CustomStringConvertible {
-    /// Nobody answers there: the address and what the system said.
+    /// The connection attempt failed, with the system's reason.
     case unreachable(address: String, reason: String)
-    /// The address, or who listens there, said nothing for so long.
+    /// The connection attempt or the handshake timed out.
     case silent(address: String, time: Interval)
-    /// An address that cannot be listened on: taken, or not this machine's.
+    /// The address is in use, or does not belong to this machine.
     case cannotListen(address: String, reason: String)
-    /// The peer, or this side of it, ended the handshake.
+    /// One of the two sides refused the connection.
     case refused(Refused.Reason, String)
     /// No answer in time. Whether the request took effect is unknown (S7).
     case timedOut
@@ -19,11 +18,11 @@ package enum TransportError: Error, Hashable, Sendable, CustomStringConvertible 
     case closed(String)
     /// The caller did not want to wait any longer. The outcome is unknown (S7).
     case cancelled
-    /// `Limits.requestsPerConnection` requests wait already; nothing was sent (S10).
+    /// The connection already has `Limits.requestsPerConnection` requests; nothing was sent (S10).
     case overloaded
 
-    /// Whether another way to the same peer may do better: nobody, or somebody else, was at the end
-    /// of this one. A peer that hangs does so at all of its addresses.
+    /// Whether another route to the peer may succeed, because this one reached no server or the
+    /// wrong one. A hung peer is silent at all of its addresses.
     package var isOfWay: Bool {
         switch self {
         case .unreachable, .refused, .closed: true
@@ -31,7 +30,6 @@ package enum TransportError: Error, Hashable, Sendable, CustomStringConvertible 
         }
     }
 
-    /// For people.
     package var description: String {
         switch self {
         case .unreachable(let address, let reason): "cannot reach \(address): \(reason)"
@@ -48,8 +46,8 @@ package enum TransportError: Error, Hashable, Sendable, CustomStringConvertible 
 }
 
 extension Refused {
-    /// The client key or token is permanently invalid. The text is part of the protocol: clients
-    /// of version 5 cannot decode another reason.
+    /// The client key or token is permanently invalid. The text is part of the protocol, because
+    /// clients distinguish this refusal from a wrong key by its text.
     package static let revokedKey = Refused(
         reason: .wrongKey, text: "the key was revoked or has expired")
     /// The server does not know the client key, but it may be behind: the client tries again.

@@ -1,14 +1,14 @@
-// Pages for browsers and Prometheus, on the ports that servers have anyway: the first bytes of a
-// connection tell what is spoken there.
+// HTTP for browsers and Prometheus on a server's ordinary port. The first byte of a connection
+// selects its protocol.
 //
-//   first bytes        the connection
-//   none for 2 s       closed
-//   of TLS             encrypted from here on, and looked at anew within
-//   of a frame         a link, as if it had been one from the start
-//   a letter of HTTP   HTTP/1.1, where the listener has pages; questions only
+//   first byte         the connection
+//   none for 2 s       is closed
+//   of TLS             is encrypted; the first decrypted byte then selects the protocol
+//   of a frame         becomes a link
+//   of an HTTP method  serves GET and HEAD of HTTP/1.1, if the listener has pages
 //
-// Invariant: whoever asks for pages can't keep clients out: so many have a connection at a time,
-// and each loses it when a question takes too long.
+// Invariant: HTTP clients cannot lock out Martlet's clients. Their connections are limited in
+// number, and are closed if a request takes too long to arrive.
 
 import Base
 import NIOCore
@@ -17,13 +17,12 @@ import NIOPosix
 import Synchronization
 import Wire
 
-/// What a browser asks for.
 package struct WebRequest: Sendable {
-    /// With the part behind the question mark.
+    /// The path and the query string.
     package let target: String
     /// The value of the Authorization header.
     package let authorization: String
-    /// Without the part behind the question mark.
+    /// The target without its query string.
     package var path: Substring { target.prefix { $0 != "?" } }
 
     /// Whether the request has the read-only token of a key. Digests compare in constant time.
@@ -33,15 +32,13 @@ package struct WebRequest: Sendable {
     }
 }
 
-/// What it gets.
 package struct WebReply: Sendable {
     package var status: Int
-    /// The type of the content.
+    /// The value of Content-Type.
     package var type: String
     package var body: [UInt8]
     package var headers: [(String, String)]
 
-    /// Success, unless it is said.
     package init(
         status: Int = 200, type: String = "text/plain; charset=utf-8", body: [UInt8],
         headers: [(String, String)] = []
@@ -51,21 +48,21 @@ package struct WebReply: Sendable {
         self.body = body
         self.headers = headers
     }
-    /// A text, which ends with its last line.
+    /// A plain text. A final newline is added if it is missing.
     package init(status: Int = 200, _ text: String) {
         self.init(status: status, body: Array((text.hasSuffix("\n") ? text : text + "\n").utf8))
     }
     package static var notFound: WebReply { WebReply(status: 404, "page not found") }
 }
 
-/// Answers a question, on the connection's event loop; the answer may come later, from any thread.
+/// Handles a request on the connection's event loop. It may reply later, from any thread.
 package typealias WebPages =
     @Sendable (WebRequest, @escaping @Sendable (WebReply) -> Void) -> Void
 
-/// Looks at the first bytes of a connection.
+/// Selects the protocol of a connection by its first byte.
 final class ProtocolChoice: ChannelInboundHandler, RemovableChannelHandler, @unchecked Sendable {
     typealias InboundIn = ByteBuffer
-    /// What a listener has behind it.
+    /// The services of a listener.
     struct Door: Sendable {
         var pages: WebPages?
         var counters: TransportCounters
@@ -77,11 +74,11 @@ final class ProtocolChoice: ChannelInboundHandler, RemovableChannelHandler, @unc
     private static let patience = TimeAmount.nanoseconds(Limits.connectTimeout.nanoseconds)
     /// A browser opens a few connections in advance, and a busy one is slow to use them.
     private static let browser = (connections: 8, patience: TimeAmount.seconds(10))
-    /// How TLS begins: with a handshake.
+    /// The first byte of a TLS handshake.
     static let secureStart: UInt8 = 0x16
 
     private let door: Door
-    /// The host, where it looks at what TLS decrypted.
+    /// The caller's host if this handler reads decrypted bytes; otherwise nil.
     private let greeter: String?
     private var isSecure: Bool { greeter != nil }
     private var hasChosen = false
@@ -105,7 +102,7 @@ final class ProtocolChoice: ChannelInboundHandler, RemovableChannelHandler, @unc
             self.refuse(channel)
         }
     }
-    /// TLS came to nothing.
+    /// The TLS handshake has failed.
     func errorCaught(context: ChannelHandlerContext, error: any Error) {
         guard !hasChosen else { return }
         refuse(context.channel)
@@ -126,7 +123,7 @@ final class ProtocolChoice: ChannelInboundHandler, RemovableChannelHandler, @unc
         let channel = context.channel
         let isPrivate = isSecure || (channel.remoteAddress?.isLocal ?? true)
         do {
-            // Frames begin with an M, as no method of HTTP does that anybody has.
+            // A frame begins with M. No common HTTP method does.
             if first == Self.secureStart, !isSecure {
                 let host = channel.remoteAddress?.ipAddress ?? ""
                 guard door.greetings.begin(host) else { return refuse(channel) }
@@ -156,18 +153,18 @@ final class ProtocolChoice: ChannelInboundHandler, RemovableChannelHandler, @unc
     }
 }
 
-/// Answers questions by HTTP. Each waits for the answer to the one before: who does not, or does
-/// not read answers, loses the connection, so no more than one is ever held for him.
+/// Serves HTTP requests, one at a time. A client that pipelines requests, or does not read the
+/// replies, loses its connection. At most one reply is therefore buffered for each client.
 private final class PageHandler: ChannelInboundHandler, @unchecked Sendable {
     typealias InboundIn = HTTPServerRequestPart
     typealias OutboundOut = HTTPServerResponsePart
-    /// Connections at a time, and how long a question may take to come: Prometheus asks every 15 s.
+    /// The connection limit, and the time to wait for a request. Prometheus scrapes every 15 s.
     private static let most: UInt64 = 64
     private static let patience = TimeAmount.seconds(20)
 
     private let pages: WebPages
     private var request: HTTPRequestHead?
-    /// Questions that came, so that a late look finds out whether one did.
+    /// The number of requests so far, by which the timer detects an idle connection.
     private var questions = 0
     private var isAnswering = false
     private var look: Scheduled<Void>?
@@ -191,7 +188,7 @@ private final class PageHandler: ChannelInboundHandler, @unchecked Sendable {
     func channelActive(context: ChannelHandlerContext) { endIfSilent(context.channel) }
     func channelInactive(context: ChannelHandlerContext) { look?.cancel() }
 
-    /// Ends the connection as soon as no whole question came for some time.
+    /// Closes the connection after a period without a complete request.
     private func endIfSilent(_ channel: any Channel) {
         let known = questions
         look = channel.eventLoop.scheduleTask(in: Self.patience) {
@@ -258,10 +255,10 @@ private final class PageHandler: ChannelInboundHandler, @unchecked Sendable {
     }
 }
 
-/// Pages of a process that has no other port.
+/// An HTTP server for a process that has no other port.
 package final class WebDoor: Sendable {
     private let group: EventLoops
-    /// Where it listens, the real port included.
+    /// The bound address, with the actual port.
     package let address: String
 
     /// Blocks until it listens. Error: cannotListen.

@@ -1,4 +1,4 @@
-// What the kernel knows of this process.
+// The metrics that the kernel keeps for this process.
 
 package import Base
 import Glibc
@@ -21,7 +21,7 @@ extension Measure {
     }
 
     package static var residentBytes: UInt64 {
-        // Pages: all, and those in memory.
+        // The first two fields count all pages and the resident ones.
         let pages = read("/proc/self/statm").split(separator: " ").dropFirst().first
         return (pages.flatMap { UInt64($0) } ?? 0) * UInt64(sysconf(Int32(_SC_PAGESIZE)))
     }
@@ -34,11 +34,11 @@ extension Measure {
         return Interval(nanoseconds: readClock(CLOCK_THREAD_CPUTIME_ID) + waited)
     }
 
-    /// Nanoseconds since 1970.
+    /// The start of the process, in nanoseconds since 1970.
     private static let start: UInt64 = {
         func seconds(_ clock: clockid_t) -> Int { Int(readClock(clock) / 1_000_000_000) }
-        // The name, which comes second, may have blanks; the start is the 20th field behind it, in
-        // ticks since the machine started.
+        // The second field is the name, which may contain blanks. The 20th field after it is the
+        // start time, in ticks since boot.
         let fields = read("/proc/self/stat").split(separator: ")").last?.split(separator: " ") ?? []
         let ticks = fields.count > 19 ? Int(fields[19]) ?? 0 : 0
         let age = seconds(CLOCK_BOOTTIME) - ticks / max(1, sysconf(Int32(_SC_CLK_TCK)))

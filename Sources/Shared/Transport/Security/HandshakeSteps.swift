@@ -1,4 +1,4 @@
-// The two sides of the handshake as values; Wire/Handshake.swift has the messages.
+// The state machines of the two sides of the handshake. Wire/Handshake.swift has the messages.
 //
 //  side      state       input       next        output
 //  caller    hello sent  challenge   proof sent  proof
@@ -9,37 +9,35 @@
 //            any         other       failed      refused {badFrame}
 //
 // Invariants:
-//  1. A side is done only when the other has proved that it has the cell's key, or a client that it
-//     has one of its own.
-//  2. The caller proves nothing to a listener that has not.
+//  1. A side is done only when the other has proved that it has the cell key or a client key.
+//  2. The caller sends its proof only after it has verified that of the listener.
 
 import Base
 package import Wire
 
 package struct ProvenPeer: Hashable, Sendable {
     package var identity: PeerIdentity
-    /// Random for each start of its process; 0 for a listener, which does not say it.
+    /// Random for each start of the peer's process; 0 for a listener, which does not send it.
     package var instance: UInt64
-    /// Of the protocol, as both speak it.
+    /// The negotiated protocol version.
     package var version: UInt16
-    /// The number of a client's own key; 0: it has the cell's.
+    /// The ID of the peer's client key; 0 for the cell key.
     package var keyID: UInt64 = 0
     /// The IP address of a caller, or "unix"; empty for a listener.
     package var host = ""
 }
 
-/// Who this process is: what it says in handshakes and how it proves it.
+/// The identity and the keys with which this process authenticates itself.
 package struct Credentials: Sendable {
     package let identity: PeerIdentity
     /// Random for each start of a process.
     package let instance: UInt64
     package let keys: KeyRing
-    /// Versions of the protocol in which it answers.
+    /// The protocol versions that its listeners accept.
     package let versions: ClosedRange<UInt16>
 
     package static let processInstance = UInt64.random(in: 1...UInt64.max)
 
-    /// Credentials of this process, unless `instance` says otherwise.
     package init(
         identity: PeerIdentity, keys: KeyRing, instance: UInt64 = Credentials.processInstance,
         versions: ClosedRange<UInt16> = Hello.versions
@@ -54,14 +52,14 @@ package struct Credentials: Sendable {
 /// What a side does after a frame.
 enum HandshakeStep: Hashable {
     case send(Frame)
-    /// Send this, if anything; then the connection is open.
+    /// Send the frame, if there is one. The connection is then open.
     case done(Frame?, ProvenPeer)
-    /// Tell the peer, then close.
+    /// Send the refusal, and then close the connection.
     case refuse(Refused)
     case refused(Refused)
 }
 
-/// 32 bytes that were never used before.
+/// 32 random bytes.
 func freshNonce() -> [UInt8] {
     var random = SystemRandomNumberGenerator()
     var writer = ByteWriter(capacity: 32)
@@ -74,7 +72,7 @@ private func misplaced(_ frame: Frame) -> HandshakeStep {
 }
 
 extension PeerRole {
-    /// For people.
+    /// The role's name in messages.
     package var words: String {
         switch self {
         case .client: "client"
@@ -88,13 +86,13 @@ extension PeerRole {
 struct CallerHandshake {
     private let credentials: Credentials
     private let passes: [KeyRing.Pass]
-    /// The one that the listener chose, once it did.
+    /// The key that the listener has chosen; nil before its challenge.
     private(set) var pass: KeyRing.Pass?
     private let hello: Hello
     private let expects: (@Sendable (PeerIdentity) -> Bool)?
     private var proven: ProvenPeer?
 
-    /// `expects` judges who answers, beyond the cell.
+    /// `expects` checks the listener's identity, in addition to its cell.
     init(
         _ credentials: Credentials, version: UInt16 = Hello.versions.upperBound,
         expects: (@Sendable (PeerIdentity) -> Bool)?, nonce: [UInt8] = freshNonce()
@@ -155,12 +153,12 @@ struct CallerHandshake {
 /// The side that was dialed.
 struct ListenerHandshake {
     private let credentials: Credentials
-    /// Nobody between the hosts hears it.
+    /// The connection is local or encrypted.
     private let isPrivate: Bool
     private let host: String
     private let nonce: [UInt8]
     private var caller: (hello: Hello, pass: KeyRing.Pass)?
-    /// How the caller came in, once he did.
+    /// The key that the caller uses; nil before its hello.
     var pass: KeyRing.Pass? { caller?.pass }
 
     init(_ credentials: Credentials, host: String, isPrivate: Bool, nonce: [UInt8] = freshNonce()) {
@@ -170,7 +168,7 @@ struct ListenerHandshake {
         self.nonce = nonce
     }
 
-    /// `admit` may refuse a peer that proved who it is.
+    /// `admit` may refuse an authenticated peer.
     mutating func receive(
         _ frame: Frame, admit: (ProvenPeer) -> Refused?
     ) throws(DecodeError) -> HandshakeStep {
@@ -197,12 +195,12 @@ struct ListenerHandshake {
     }
 
     private mutating func challenge(_ frame: Frame) throws(DecodeError) -> HandshakeStep {
-        // The version comes first and is judged first: the rest may have another form.
+        // The version is checked first, because the rest of the message depends on it.
         var reader = ByteReader(frame.head)
         let version = try reader.read(UInt16.self)
         let versions = credentials.versions
         guard versions.contains(version) else {
-            // A refused caller offers ever lower versions, so its last one says nothing about it.
+            // A refused caller retries with lower versions, so a low one need not be its own.
             let text =
                 version < versions.lowerBound
                 ? "only release \(Release.previousName) can share a cell with this one: upgrade all hosts "

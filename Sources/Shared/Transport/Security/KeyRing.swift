@@ -1,13 +1,13 @@
-// The keys of a process, which can be others from one moment to the next. The cell's key is changed
-// by giving every process the new one beside the old one, then taking the old one away: two
-// processes speak by the newest key that both have.
+// The keys of a process, which can be replaced while it runs. A key rotation first gives every
+// process the new cell key beside the old one, and then removes the old one. Two processes use the
+// newest key that both have.
 
 import Glibc
 import Platform
 import Synchronization
 package import Wire
 
-/// Keys that are taken, the newest first. Safe from any thread.
+/// The accepted keys, newest first. Safe from any thread.
 package final class KeyRing: Sendable {
     private let keys: Locked<[CellKey]>
     private let changes = Atomic<UInt64>(0)
@@ -15,7 +15,7 @@ package final class KeyRing: Sendable {
     /// Seconds since 1970, for certificates.
     let wall: @Sendable () -> Int
 
-    /// At least one.
+    /// `keys` must not be empty.
     package init(_ keys: [CellKey], wall: @escaping @Sendable () -> Int = { time(nil) }) {
         precondition(!keys.isEmpty, "a process without a key")
         self.keys = Locked(keys)
@@ -24,7 +24,7 @@ package final class KeyRing: Sendable {
     package convenience init(_ key: CellKey) { self.init([key]) }
 
     package var all: [CellKey] { keys.withLock { $0 } }
-    /// The newest.
+    /// The newest key.
     package var current: CellKey { keys.withLock { $0[0] } }
     /// The fingerprints of all keys, newest first. Cached, as each costs a curve multiplication.
     package var fingerprints: [UInt64] {
@@ -34,7 +34,7 @@ package final class KeyRing: Sendable {
             return cache.values
         }
     }
-    /// From now on these. Connections end that were opened with another one.
+    /// Replaces the keys. Connections that were authenticated with a removed key will close.
     package func replace(with keys: [CellKey]) {
         guard !keys.isEmpty else { return }
         self.keys.withLock { $0 = keys }
@@ -46,7 +46,7 @@ package final class KeyRing: Sendable {
         let changes = changes.load(ordering: .acquiring)
         return all.map { Pass(ring: self, base: $0, key: $0, changes: changes) }
     }
-    /// By which key a caller comes who says this; nil: by none of these.
+    /// The key with which the sender of `hello` authenticates; nil if the ring has no such key.
     func pass(of hello: Hello) -> Pass? {
         for var pass in passes() {
             if hello.keyID != 0 {
@@ -57,16 +57,16 @@ package final class KeyRing: Sendable {
         return nil
     }
 
-    /// By what a connection was opened.
+    /// The key that authenticates a connection.
     struct Pass {
         fileprivate let ring: KeyRing
-        /// One of the ring.
+        /// The key in the ring.
         fileprivate let base: CellKey
-        /// That, or the caller's own, which is made of it.
+        /// Either `base`, or the caller's client key, which is derived from it.
         fileprivate(set) var key: CellKey
         fileprivate var changes: UInt64
 
-        /// Whether the key is still taken.
+        /// Whether the ring still contains the key.
         mutating func isGood() -> Bool {
             let now = ring.changes.load(ordering: .acquiring)
             guard now == changes || ring.all.contains(base) else { return false }

@@ -8,8 +8,8 @@ package struct NameConstraints: Sendable {
     private var names: Set<String> = [Certificate.commonHostName]
     /// Host names of one label. They must not open the top-level domain of the same name.
     private var shortNames: Set<String> = []
-    /// `ADDRESS/MASK`. Without any entry, addresses would be unconstrained. These two lead nowhere,
-    /// but servers of protocol version 5 that listen on them put them into their certificates.
+    /// Entries of the form `ADDRESS/MASK`. Without any entry, addresses would be unconstrained.
+    /// These two are the unspecified addresses, which lead to no host.
     private var networks: Set<String> = [
         "0.0.0.0/" + mask(32, isIPv6: false), "::/" + mask(128, isIPv6: true),
     ]

@@ -1,13 +1,13 @@
-// TLS 1.3 between hosts. A server shows a certificate of the cell's authority; a caller then proves
-// by the handshake within (HandshakeSteps.swift) which key it has, so it needs no certificate.
+// TLS 1.3 between hosts. A server presents a certificate of the cell's authority. A caller needs no
+// certificate, because it proves its key in the inner handshake (HandshakeSteps.swift).
 //
 //   connection                                   without TLS
-//   by a Unix socket, or from this machine       taken
+//   by a Unix socket, or from this machine       accepted
 //   from another host, the key asks for TLS      refused, with the reason
-//   from another host, it does not               taken: the cell was made without
+//   from another host, it does not               accepted: the cell was created without TLS
 //
 // Invariants:
-//  1. Certificates are made anew each day and when the keys change, and last a month.
+//  1. Certificates are valid for a month. They are reissued daily, and when the keys change.
 //  2. Beside `martlet`, a certificate has only the host name that the caller asked for, or else IP
 //     addresses. Name constraints reject a certificate for any one name that they do not permit.
 
@@ -16,11 +16,11 @@ import NIOSSL
 import Platform
 import Wire
 
-/// One side of TLS.
+/// The TLS configuration of a caller or of a listener.
 final class SecureSide: Sendable {
     private struct Made: Sendable {
         var keys: [CellKey]
-        /// Of the wall clock, in seconds.
+        /// The wall-clock time of its creation, in seconds.
         var time: Int
         var context: NIOSSLContext
     }
@@ -28,15 +28,15 @@ final class SecureSide: Sendable {
     private static let contextLimit = 64
 
     private let keys: KeyRing
-    /// What callers may call this server; nil: it is the side that calls.
+    /// The host names and addresses of this server; nil for a caller.
     private let names: [String]?
-    /// By the IP addresses in the certificate.
+    /// The cached contexts, by the IP addresses in their certificate.
     private let made = Locked<[[String]: Made]>([:])
 
     init(calling keys: KeyRing) { (self.keys, names) = (keys, nil) }
     init(listening keys: KeyRing, names: [String]) { (self.keys, self.names) = (keys, names) }
 
-    /// What encrypts, before all else on its connection. `local` is the address that was dialed.
+    /// The TLS handler, which must come first in the pipeline. `local` is the dialed address.
     func handler(at local: SocketAddress? = nil) throws -> any ChannelHandler {
         let configured = (names ?? []).compactMap { try? SocketAddress(ipAddress: $0, port: 0) }
             .filter { !$0.isWildcard }.compactMap(\.hostAddress)
@@ -105,7 +105,7 @@ final class SecureSide: Sendable {
         configuration.minimumTLSVersion = .tlsv13
         return configuration
     }
-    /// Trusts these authorities, and nobody else.
+    /// Trusts only these authorities.
     private static func caller(_ authorities: [[UInt8]], _ now: Int) throws -> TLSConfiguration {
         let signer = KeyPair.fresh()
         let roots = try authorities.compactMap { KeyPair(point: $0) }.map { authority in
@@ -115,20 +115,20 @@ final class SecureSide: Sendable {
         var configuration = TLSConfiguration.makeClientConfiguration()
         configuration.minimumTLSVersion = .tlsv13
         configuration.trustRoots = .certificates(roots)
-        // Who answers is known by the handshake within, wherever it is.
+        // The inner handshake identifies the server, whatever its host name.
         configuration.certificateVerification = .noHostnameVerification
         return configuration
     }
 }
 
-/// Handshakes of TLS that have begun and not ended, by host. Each costs the event loop a signature,
-/// so a host that leaves many open gets no more.
+/// Counts the unfinished TLS handshakes of each host. Each handshake costs the event loop a
+/// signature, so their number is limited.
 final class Greetings: Sendable {
     /// Two for each disk that a server can have.
     private static let most = 128
     private let open = Locked<[String: Int]>([:])
 
-    /// False: it has too many.
+    /// Returns false if the host has reached the limit.
     func begin(_ host: String) -> Bool {
         open.withLock { open in
             guard open[host, default: 0] < Self.most else { return false }
@@ -143,7 +143,7 @@ final class Greetings: Sendable {
 }
 
 extension NIOSSLError {
-    /// Why a connection ended. What trying again would not mend is a refusal.
+    /// The transport error. A failure that a retry cannot fix becomes a refusal.
     var failure: TransportError {
         guard case .handshakeFailed(let reason) = self else { return .closed("TLS: \(self)") }
         let text = "\(reason)"
