@@ -3,6 +3,7 @@
 package import Base
 import Client
 import MartletKit
+import Platform
 import S3Protocol
 
 /// A document in an extended attribute of a bucket.
@@ -131,7 +132,7 @@ extension ObjectStore {
     }
     func policy(of bucket: [UInt8]) throws -> (policy: BucketPolicy, bucket: Attributes)? {
         let found = try walk([], in: bucket, attribute: BucketDocument.policy.attribute).trail[0]
-        let policy = found.value.flatMap { try? BucketPolicy(document: $0, bucket: bucket) }
+        let policy = found.value.flatMap { BucketPolicy.cached(document: $0, bucket: bucket) }
         return policy.map { ($0, found.attributes) }
     }
 
@@ -166,5 +167,24 @@ extension ObjectStore {
         } catch FileError.noAttribute {
             // Another request has removed it.
         }
+    }
+}
+
+extension BucketPolicy {
+    private static let cacheLimit = 256
+    /// By the bucket's name and the whole document, so an entry cannot become stale.
+    private static let cache = Locked<[[[UInt8]]: BucketPolicy?]>([:])
+
+    /// Nil for an invalid document. Each anonymous request needs the policy, and decoding even a
+    /// short one takes 50 µs.
+    fileprivate static func cached(document: [UInt8], bucket: [UInt8]) -> BucketPolicy? {
+        let key = [bucket, document]
+        if let known = cache.withLock({ $0[key] }) { return known }
+        let policy = try? BucketPolicy(document: document, bucket: bucket)
+        cache.withLock { cache in
+            if cache.count >= cacheLimit { cache = [:] }
+            cache[key] = .some(policy)
+        }
+        return policy
     }
 }
