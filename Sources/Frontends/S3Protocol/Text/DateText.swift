@@ -56,7 +56,8 @@ extension Timestamp {
         if text.hasSuffix("Z") { return text.prefix(19) + "Z" }
         let words = text.items(separatedBy: " ")
         guard words.count == 6, ["GMT", "UTC", "+0000", "-0000"].contains(words[5]),
-            let day = UInt8(words[1]), let month = monthNames.firstIndex(of: words[2])
+            let day = UInt8(words[1]), let month = monthNames.firstIndex(of: words[2]),
+            words[3].utf8.count == 4
         else { return nil }
         return "\(words[3])-\(twoDigits(month + 1))-\(twoDigits(Int(day)))T\(words[4].prefix(8))Z"
     }
