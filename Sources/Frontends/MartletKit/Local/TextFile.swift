@@ -32,23 +32,20 @@ package struct TextFile {
         self.text = text
     }
 
-    /// `source` names the file, and `failure` is the class of the error if it is not text.
-    package init(_ bytes: [UInt8], from source: String, failure: MartletError.Kind = .failed)
+    /// `source` names the file in errors, and `failure` is their class if the file is not text.
+    private init(decoding path: String, from source: String, _ failure: MartletError.Kind)
         throws(MartletError)
     {
         let text: String?
         do {
-            // The library reads a byte order mark only from a regular file with a UTF-8 name.
-            let copy = try Descriptor.privateFile(bytes)
-            defer { withExtendedLifetime(copy) {} }
             var encoding = String.Encoding.utf8
-            text = try String(contentsOfFile: copy.path, usedEncoding: &encoding)
+            text = try String(contentsOfFile: path, usedEncoding: &encoding)
         } catch let error as CocoaError
             where [.fileReadUnknownStringEncoding, .fileReadCorruptFile].contains(error.code)
         {
             text = nil
         } catch {
-            throw MartletError(.failed, "cannot decode \(source) through /proc/self/fd: \(error)")
+            throw MartletError(.failed, "cannot read \(source): \(error)")
         }
         // UTF-16 without a byte order mark can be valid UTF-8, with zero bytes.
         guard let text, !text.utf8.contains(0) else {
@@ -60,6 +57,20 @@ package struct TextFile {
         self.init(text: text)
     }
 
+    /// The library decodes only regular files with UTF-8 names, so other input is copied to one.
+    private init(copying bytes: [UInt8], from source: String, _ failure: MartletError.Kind)
+        throws(MartletError)
+    {
+        let copy: Descriptor
+        do {
+            copy = try .privateFile(bytes)
+        } catch {
+            throw MartletError(errno: error.code, "copying \(source) to memory")
+        }
+        defer { withExtendedLifetime(copy) {} }
+        try self.init(decoding: copy.path, from: source, failure)
+    }
+
     /// `kind` names the expected content, for the error about a file of more than `bound` bytes.
     package init(
         reading path: String, bound: Int = 64 << 10, as kind: String? = nil,
@@ -67,8 +78,14 @@ package struct TextFile {
     )
         throws(MartletError)
     {
-        try self.init(
-            try LocalFile.read(path, bound: bound, as: kind), from: path, failure: failure)
+        // This read enforces the bound, and reports an errno.
+        let bytes = try LocalFile.read(path, bound: bound, as: kind)
+        let isRegular = LocalFile.status(path).map { $0.st_mode & S_IFMT } == S_IFREG
+        if isRegular, path.utf8.elementsEqual(path.pathBytes) {
+            try self.init(decoding: path, from: path, failure)
+        } else {
+            try self.init(copying: bytes, from: path, failure)
+        }
     }
 
     /// At most 64 KiB of standard input; from a terminal, one line.
@@ -81,7 +98,7 @@ package struct TextFile {
             bytes += buffer[..<count]
             if count == 0 || isatty(0) == 1 { break }
         }
-        return try TextFile(bytes, from: "standard input", failure: .usage)
+        return try TextFile(copying: bytes, from: "standard input", .usage)
     }
 
 }
