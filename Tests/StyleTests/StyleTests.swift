@@ -19,6 +19,12 @@ private let systemModules: Set<String> = [
     "VolumeTools", "martlet", "CSIDriver", "martlet-csi", "S3Gateway",
 ]
 
+/// Who may use FoundationEssentials (decision 0042).
+private let plumbingModules: Set<String> = [
+    "MartletKit", "S3Protocol", "S3Gateway", "CSIDriver", "MartletAdmin", "VolumeTools", "martlet",
+    "martlet-csi",
+]
+
 private func isPure(_ file: TextFile) -> Bool {
     pureModules.contains(Repository.target(of: file)?.name ?? "") && !shellFiles.contains(file.path)
 }
@@ -59,7 +65,9 @@ func importsAreDeclared() {
                     || name == "Synchronization" && !(folder.hasPrefix("Sources/") && isPure(file))
                 let isForTests =
                     isTest && ["Testing", "Foundation", "Glibc", "Synchronization"].contains(name)
-                if !target.dependencies.contains(name), !isSystem, !isForTests {
+                // `foundation` checks who may import it.
+                let isPlumbing = name == "FoundationEssentials"
+                if !target.dependencies.contains(name), !isSystem, !isPlumbing, !isForTests {
                     violations.append("\(file.path): \(name)")
                 }
             }
@@ -73,12 +81,53 @@ func filesHaveTargets() {
     expectNone(Repository.swift.filter { Repository.target(of: $0) == nil }.map(\.path))
 }
 
-@Test("Foundation is nowhere in Sources")
-func noFoundation() {
-    expectNone(
-        Repository.sources.filter { file in
-            imports(file).contains { $0.hasPrefix("Foundation") }
-        }.map(\.path))
+@Test("Sources import no more of Foundation than its essentials, and cores import none of it")
+func foundation() {
+    var violations: [String] = []
+    for file in Repository.sources {
+        let isAllowed = plumbingModules.contains(Repository.target(of: file)?.name ?? "")
+        for name in imports(file) where name.hasPrefix("Foundation") {
+            if name != "FoundationEssentials" || !isAllowed {
+                violations.append("\(file.path): \(name)")
+            }
+        }
+    }
+    expectNone(violations)
+}
+
+@Test("A module imports only from its own folder of Sources, and from the layers below it")
+func importDirection() {
+    let levels = [
+        "Shared": 0, "Metadata": 1, "Servers": 2, "Client": 3, "Frontends": 4, "Operations": 4,
+        "Programs": 5,
+    ]
+    func folder(_ path: String) -> String { String(path.split(separator: "/")[1]) }
+    #expect(Set(Repository.files(in: "Sources").map { folder($0.path) }) == Set(levels.keys))
+
+    var violations: [String] = []
+    for file in Repository.sources {
+        let own = folder(file.path)
+        for name in imports(file) {
+            guard let target = Repository.targets.first(where: { $0.name == name }) else {
+                continue
+            }
+            let other = folder(target.path)
+            if levels[other] ?? .max > levels[own] ?? 0 || (own, other) == ("Client", "Servers") {
+                violations.append("\(file.path): \(name) is in \(other)")
+            }
+        }
+    }
+    expectNone(violations)
+}
+
+@Test("Only Rules.swift compares log formats")
+func formatComparisons() {
+    // The second file compares the format of cell.json.
+    let files = Repository.sources.filter {
+        !["Rules.swift", "CellFolder.swift"].contains($0.name)
+    }
+    let comparison = /\bformat (?:[<>]=?|[=!]=) | (?:[<>]=?|[=!]=) (?:\w[\w.]*\.)?format\b/
+    expectNone(places(files) { $0.mentions("format") && $0.contains(comparison) })
 }
 
 @Test("Sources use Locked, because threads queue behind a contended Synchronization.Mutex")
@@ -90,7 +139,8 @@ func noPriorityInheritance() {
 func pureCode() {
     let banned =
         #/
-        \bclass\b | \basync\b | \bawait\b | \bactor\b | import\ Glibc | \bDate\( | SystemRandom
+        \bclass\b | \basync\b | \bawait\b | \bactor\b | import\ Glibc | SystemRandom
+        | \bDate\((?!timeIntervalSince1970) | \bDate\.now\b | SinceNow\b
         | \bMutex\b | \bAtomic< | \bTask\s*[.{(] | ContinuousClock | SuspendingClock | UUID\(
         | import\ (?:Platform|DiskIO|Transport)\b
         /#
@@ -100,8 +150,11 @@ func pureCode() {
 
 @Test("Pure code decides nothing with floating point (T3)")
 func noFloats() {
-    // Intervals turn into seconds for people in Base, and JSON prints them. It reads only integers.
-    let exempt = ["Sources/Shared/Base/Core/Instant.swift", "Sources/Shared/Base/Core/JSON.swift"]
+    // Intervals turn into seconds for people, and JSON prints them. A `Date` holds whole seconds exactly.
+    let exempt = [
+        "Sources/Shared/Base/Core/Instant.swift", "Sources/Shared/Base/Core/JSON.swift",
+        "Sources/Frontends/S3Protocol/Text/DateText.swift",
+    ]
     let files = Repository.sources.filter { isPure($0) && !exempt.contains($0.path) }
     expectNone(
         places(files) {
