@@ -211,6 +211,7 @@ let folders: [[Target]] = [
     folder(
         "Tests/Frontends",
         tests("MountTests", "Base", "Mount"),
+        tests("MartletKitTests", "Base", "MartletKit"),
         tests("S3ProtocolTests", "Base", "S3Protocol"),
         tests("CSIDriverTests", "Base", "MartletKit", "CSIDriver")),
     folder(

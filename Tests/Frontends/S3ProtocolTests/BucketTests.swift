@@ -56,6 +56,38 @@ private let policy = """
         }
     }
 
+    @Test("A repeated name is refused wherever it is, and however it is spelled (G3)")
+    func repeatedNames() {
+        let changes = [
+            (#""Allow""#, #""Allow", "Effect": "Deny""#),
+            (#""Allow""#, #""Allow", "\u0045ffect": "Deny""#),
+            (#""Allow""#, #""Allow", "Sid": "\\", "Sid": "\"""#),
+            (#"["pub/*"]"#, #"["*"], "s3:prefix": ["pub/*"]"#),
+            ("}]}", #"}], "Statement": {"Effect": "Deny"}}"#),
+        ]
+        for (old, new) in changes {
+            let document = policy.replacing(old, with: new).bytes
+            let code = refusal { _ = try BucketPolicy(document: document, bucket: "b".bytes) }
+            #expect(code == .malformedPolicy, "\(new)")
+        }
+        let separators = policy.replacing(#""Allow""#, with: #""Allow", "Sid": "\": \u003A\\""#)
+        #expect(allows(separators.bytes, "GET", "/b/one"))
+    }
+
+    @Test("A policy must be JSON in UTF-8, of a bounded depth")
+    func syntax() {
+        func withID(_ value: String) -> [UInt8] { "{\"Id\": \(value), \(policy.dropFirst())".bytes }
+        func nested(_ depth: Int) -> String {
+            String(repeating: "[", count: depth) + String(repeating: "]", count: depth)
+        }
+        #expect(allows(withID("[1, true, null, \(nested(30))]"), "GET", "/b/one"))
+        let invalid = [nested(32), nested(5_000), #""\q""#, "007", "1.5"].map(withID)
+        for document in invalid + [policy.bytes.flatMap { [$0, 0] }, policy.bytes + [0xFF], []] {
+            let code = refusal { _ = try BucketPolicy(document: document, bucket: "b".bytes) }
+            #expect(code == .malformedPolicy, "\(String(utf8: document.prefix(30)))")
+        }
+    }
+
     @Test("A damaged policy opens no other key")
     func fuzz() {
         var random = SeededRandom(seed: 1)

@@ -79,7 +79,30 @@ private let partList = """
     }
 }
 
+@Test("Base64 is accepted only in its canonical form")
+func base64() {
+    #expect("foob".bytes.base64 == "Zm9vYg==" && [UInt8](base64: "Zm9vYg==") == "foob".bytes)
+    for text in ["QQ", "QR==", "QQ===", "QUJD=", "====", "Q Q==", "-_-_"] {
+        #expect([UInt8](base64: text) == nil, "\(text)")
+    }
+}
+
 @Suite struct DateTests {
+    @Test("The spellings of clients are read, and times outside the calendar or UTC are refused")
+    func spellings() {
+        let valid = [
+            "19941106T084937Z", "1994-11-06T08:49:37Z", "1994-11-06T08:49:37.123456789012Z",
+            "Sun, 6 Nov 1994 08:49:37 GMT", "Sun, 06 Nov 1994 08:49:37 -0000",
+        ]
+        for text in valid { #expect(Timestamp(date: text)?.seconds == 784_111_777, "\(text)") }
+        #expect(Timestamp(date: "9999-12-31T23:59:59Z")?.xmlDate == "2262-04-11T23:47:16.000Z")
+        let invalid = [
+            "19941106T994937Z", "19941106T084937Zx", "1994-02-31T08:49:37Z", "1994-1-1T1:1:1Z",
+            "1994-11-06T08:49:37+01:00", "Sun, 06 Nov 1994 08:49:37 CET", "",
+        ]
+        for text in invalid { #expect(Timestamp(date: text) == nil, "\(text)") }
+    }
+
     @Test("Each form of a date reads back, and damaged ones do not trap")
     func dates() {
         let leapDay = Timestamp(nanoseconds: 951_868_799_000_000_000)

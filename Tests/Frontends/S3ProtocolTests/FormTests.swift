@@ -107,6 +107,16 @@ private struct Form {
         #expect(Form().with("policy", "e30=").code == .signatureMismatch)
     }
 
+    @Test("A policy may escape a dollar sign, but may not repeat a name")
+    func policySyntax() {
+        #expect(
+            Form().with("x-amz-meta-a", "$5", allowing: #"{"x-amz-meta-a": "\$5"}"#).code == nil)
+        let backslash = Form().with("x-amz-meta-a", #"\$5"#, allowing: #"{"x-amz-meta-a": "\\$5"}"#)
+        #expect(backslash.code == nil)
+        let twice = #"{"x-amz-meta-a": "1", "x-amz-meta-a": "2"}"#
+        #expect(Form().with("x-amz-meta-a", "1", allowing: twice).code == .invalidPolicyDocument)
+    }
+
     @Test("A bad form gets the error of Amazon S3")
     func errors() {
         #expect(Form(content: [1]).code == .entityTooSmall)
