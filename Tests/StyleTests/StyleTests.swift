@@ -150,7 +150,7 @@ func pureCode() {
 
 @Test("Pure code decides nothing with floating point (T3)")
 func noFloats() {
-    // Intervals turn into seconds for people, and JSON prints them. A `Date` holds whole seconds exactly.
+    // Intervals turn into seconds for people, and JSON prints them. S3's dates are whole seconds.
     let exempt = [
         "Sources/Shared/Base/Core/Instant.swift", "Sources/Shared/Base/Core/JSON.swift",
         "Sources/Frontends/S3Protocol/Text/DateText.swift",

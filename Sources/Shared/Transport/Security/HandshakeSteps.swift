@@ -203,8 +203,9 @@ struct ListenerHandshake {
             // A refused caller retries with lower versions, so a low one need not be its own.
             let text =
                 version < versions.lowerBound
-                ? "only release \(Release.previousName) can share a cell with this one: upgrade all hosts "
-                    + "to \(Release.previousName) first, or stop the cell and upgrade all hosts at once"
+                ? "only release \(Release.previousName) can share a cell with this one: "
+                    + "upgrade all hosts to \(Release.previousName) first, or stop the cell and "
+                    + "upgrade all hosts at once"
                 : "protocol version \(version) is not supported: upgrade martlet on the server"
             return .refuse(Refused(reason: .version, text: text))
         }
