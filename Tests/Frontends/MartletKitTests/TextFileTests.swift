@@ -34,7 +34,7 @@ import Testing
 
     @Test("An undecodable file is refused with the cause and the remedy")
     func undecodable() {
-        let unmarked = "cell = a\n".utf8.flatMap { [$0, 0] }
+        let unmarked = "cell = a\n".utf8.flatMap { byte -> [UInt8] in [byte, 0] }
         for bytes in [Array("caf".utf8) + [0xE9], unmarked, Self.littleEndian + [0x0A]] {
             let error = #expect(throws: MartletError.self) { try read(bytes) }
             #expect(error?.status == .usage)
