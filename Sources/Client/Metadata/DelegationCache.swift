@@ -150,8 +150,7 @@ final class DelegationCache: Sendable {
             let need = state.core.leaseNeed(of: change)
             let terms = need.flatMap { writeLeases.admit($0, in: session, hasPass: hasPass) }
             if need != nil, terms == nil { return (.masters, need) }
-            state.core.placesAhead =
-                !state.writesBack && session.isUpgraded
+            state.core.placesAhead = !state.writesBack && session.isUpgraded
             let made = state.core.make(
                 change, at: time, now: now, isRecoverable: isRecoverable, terms: terms)
             if case .later = made { return nil }
@@ -250,10 +249,7 @@ final class DelegationCache: Sendable {
     /// The session, if it may request existing directories and files.
     var grantSession: ClientSession? {
         state.withLock { state in
-            guard let session = state.session, !session.isDead else {
-                return nil
-            }
-            return state.core.isOff ? nil : session
+            state.session?.isDead == false && !state.core.isOff ? state.session : nil
         }
     }
     /// Waits until the journal has a session. Errors: interrupted, timedOut.
@@ -523,7 +519,7 @@ final class DelegationCache: Sendable {
     }
     /// Returns delegations in the journal's next batch. Returns false if no batch is pending.
     func journalReturn(of directories: [InodeID], in session: ClientSession) -> Bool {
-        return state.withLock { $0.session === session && $0.core.journalReturn(of: directories) }
+        state.withLock { $0.session === session && $0.core.journalReturn(of: directories) }
     }
     func home(of inode: InodeID) -> InodeID? {
         state.withLock { $0.core.knows(inode) ? $0.core.home(of: inode) : nil }

@@ -84,8 +84,7 @@ extension MasterTarget {
             let connection = try dialer.connect(
                 to: address, expects: { target.isMeant(by: $0) })
             defer { connection.close() }
-            let request = MetadataRequest(
-                session: .none, query: .admin(.cell(.master)))
+            let request = MetadataRequest(session: .none, query: .admin(.cell(.master)))
             let frame = try connection.call(request.frame(), timeout: Limits.requestTimeout)
             reply = try? MetadataReply(frame)
         } catch {

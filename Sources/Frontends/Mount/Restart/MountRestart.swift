@@ -61,8 +61,7 @@ package enum MountRestart {
             guard BootClock.now() < end else {
                 throw MountProcessError(
                     "no mount process accepts a restart. It has ended, waits for the cell after a "
-                        + "crash, runs in another network namespace, or is of release 0.1, which "
-                        + "must be unmounted and mounted again")
+                        + "crash, or runs in another network namespace")
             }
             BootClock.sleep(.milliseconds(20))
         }
