@@ -44,7 +44,7 @@ package struct AdminClient: Sendable {
     package func sets(
         _ ids: [SetID], _ cancellation: Cancellation? = nil
     ) throws(FileError) -> [SetView] {
-        try data.routes.fetch(ids, deadline(cancellation))
+        try data.layers.routes.fetch(ids, deadline(cancellation))
     }
 
     package func map(after last: SetID, _ cancellation: Cancellation?) throws(FileError) -> SetMap {
@@ -236,17 +236,7 @@ package struct AdminClient: Sendable {
         _ file: OpenFile, _ cancellation: Cancellation? = nil,
         _ body: (BlockCopies) -> Void
     ) throws(FileError) {
-        let size = file.node.state.withLock { $0.size }
-        var offset: UInt64 = 0
-        while offset < size {
-            let block = FileBlock(rawValue: UInt32(offset / UInt64(Limits.block)))
-            if let copies = try data.replicas.copies(
-                of: block, of: file.node, deadline(cancellation))
-            {
-                body(copies)
-            }
-            offset += UInt64(Limits.block)
-        }
+        try data.reader.compareCopies(of: file.node, deadline: { deadline(cancellation) }, body)
     }
 }
 

@@ -4,14 +4,14 @@
 import Base
 import ClientMetadata
 import ClientPure
-package import ClientSessions
+import ClientSessions
 import Logging
 import Platform
 import Transport
 import Wire
 
 /// Starts fetches and stores their replies.
-package final class BlockFetcher: Sendable {
+final class BlockFetcher: Sendable {
     private let metadata: MetadataClient
     private let files: FileMetadata
     private let source: BlockSource
@@ -36,7 +36,7 @@ package final class BlockFetcher: Sendable {
         guard let first = blocks.first, let last = blocks.last else { return }
         do throws(FileError) {
             for chunk in first.chunk...last.chunk
-            where !node.state.withLock({ $0.map.isLocated(chunk) }) {
+            where !node.inspect({ $0.map.isLocated(chunk) }) {
                 let limit = Deadline(deadline.bounded(MasterSession.briefTimeout))
                 try files.resolve(chunk, of: node, limit)
             }
@@ -54,10 +54,9 @@ package final class BlockFetcher: Sendable {
     }
 
     /// Starts to fetch the beginnings of files. The requests for one server leave in one write.
-    package func fetchTogether(_ nodes: [OpenInode], upTo end: UInt64, in session: ClientSession) {
+    func fetchTogether(_ nodes: [OpenInode], upTo end: UInt64, in session: ClientSession) {
         let planned = nodes.flatMap { node in
-            let spans = FileBlock.spans(
-                at: 0, count: Int(node.state.withLock { min($0.size, end) }))
+            let spans = FileBlock.spans(at: 0, count: Int(min(node.size, end)))
             return plan(spans.map(\.block), of: node, .read).map { (node, $0.0, $0.1) }
         }
         prepareRoutes(to: planned.map { ($0.1.place, $0.2) }, session)
@@ -93,7 +92,7 @@ package final class BlockFetcher: Sendable {
     private func plan(_ blocks: [FileBlock], of node: OpenInode, _ origin: Fetch.Origin)
         -> [(Fetch, BlockRead)]
     {
-        node.state.withLock { state -> [(Fetch, BlockRead)] in
+        node.note { state -> [(Fetch, BlockRead)] in
             let wanted = blocks.filter { isMissing($0, state, node.inode) }
             var started: [(Fetch, BlockRead)] = []
             var rest = wanted[...]
@@ -120,7 +119,7 @@ package final class BlockFetcher: Sendable {
     func fetchPages(_ span: BlockSpan, of node: OpenInode) -> Fetch? {
         let range = span.range
         let pages = range.lowerBound / Limits.page..<(range.upperBound - 1) / Limits.page + 1
-        let started = node.state.withLock { state -> (Fetch, BlockRead)? in
+        let started = node.note { state -> (Fetch, BlockRead)? in
             guard isMissing(span.block, state, node.inode),
                 case .at(let place) = state.map.source(of: span.block)
             else { return nil }
@@ -144,14 +143,13 @@ package final class BlockFetcher: Sendable {
     /// Repeats the failed fetches of a file in requests of full size, except for a block that the
     /// caller has read itself.
     func retryFailed(except block: FileBlock, of node: OpenInode) {
-        let blocks = node.state.withLock { $0.reads.removeFailed() }
+        let blocks = node.note { $0.reads.removeFailed() }
         fetch(blocks.filter { $0 != block }, of: node, .retry)
     }
 
     /// A fetch returned damaged data. Later reads prefer other replicas.
     func suspectSource(_ id: UInt64, of node: OpenInode) {
-        let disk = node.state.withLock { $0.reads[id]?.disk }
-        if let disk { routes.suspect(disk, true) }
+        if let disk = node.inspect({ $0.reads[id]?.disk }) { routes.suspect(disk, true) }
     }
 
     /// Whether a block must be fetched from its replica set.
@@ -164,22 +162,12 @@ package final class BlockFetcher: Sendable {
 
     private func start(_ fetch: Fetch, _ read: BlockRead, of node: OpenInode, isUrgent: Bool = true)
     {
-        if let stripe = read.stripe {
-            let location = source.stripes.disk(of: read.block, in: stripe)
-            if let location { node.state.withLock { $0.reads.sent(fetch.id, to: location.disk) } }
-            return source.stripes.start(
-                read, stripe, at: location, pages: fetch.pages, in: node.session
-            ) { self.finish(fetch, of: node, $0) }
-        }
-        guard var request = source.request(for: read, in: node.session),
-            let view = routes.view(of: read.set),
-            let (location, number) = selector.replica(of: view, for: node)
-        else { return fail(fetch.id, of: node) }
-        node.state.withLock { $0.reads.sent(fetch.id, to: location.disk) }
-        if let number { request.backupFrom = number }
-        source.sender.start(request, pages: fetch.pages, at: location, isUrgent: isUrgent) {
-            self.finish(fetch, of: node, $0)
-        }
+        let isStarted = source.start(
+            read, pages: fetch.pages, in: node.session, isUrgent: isUrgent,
+            choose: { selector.replica(of: $0, for: node) },
+            willSend: { disk in node.note { $0.reads.sent(fetch.id, to: disk) } },
+            completion: { self.finish(fetch, of: node, $0) })
+        if !isStarted { fail(fetch.id, of: node) }
     }
 
     private func finish(
@@ -187,7 +175,7 @@ package final class BlockFetcher: Sendable {
     ) {
         switch result {
         case .failure(.overloaded): fail(fetch.id, of: node)
-        case .failure: wake(node.state.withLock { $0.reads.abandonDisk(of: fetch.id) })
+        case .failure: wake(node.note { $0.reads.abandonDisk(of: fetch.id) })
         case .success(let replies): receive(replies, fetch, of: node)
         }
     }
@@ -199,7 +187,7 @@ package final class BlockFetcher: Sendable {
         let pieces = replies.flatMap(\.pieces)
         let bytes = pieces.reduce(0) { $0 + $1.extent.payload.count }
         let latency = BootClock.now() - fetch.started
-        let rest = node.state.withLock { state -> (Fetch, BlockRead)? in
+        let rest = node.note { state -> (Fetch, BlockRead)? in
             guard let asked = state.reads[fetch.id]?.count else { return nil }
             let answered = min(Int(last.blocks), asked)
             state.validity.noteReply(pieces, of: max(answered, 1))
@@ -213,7 +201,7 @@ package final class BlockFetcher: Sendable {
     }
 
     private func fail(_ id: UInt64, of node: OpenInode) {
-        wake(node.state.withLock { $0.reads.fail(id) })
+        wake(node.note { $0.reads.fail(id) })
     }
     private func wake(_ ended: [Fetch]) {
         for fetch in ended { fetch.hasEnded.update { $0 = true } }

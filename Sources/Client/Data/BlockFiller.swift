@@ -83,7 +83,7 @@ final class BlockFiller: Sendable {
         _ session: ClientSession, _ deadline: Deadline
     ) throws(FileError) -> Attachments {
         let first = blocks[blocks.startIndex]
-        let guess = node.state.withLock { state -> Attachments? in
+        let guess = node.inspect { state -> Attachments? in
             guard state.map.layers.guessesTop(for: first) else { return nil }
             return Attachments(truncation: state.map.truncation, fills: [first: .omitted])
         }
@@ -93,7 +93,7 @@ final class BlockFiller: Sendable {
         let local = localSets(of: plan, node, deadline)
         for (layer, number) in exchange(&plan.blocks, with: []) {
             let (block, place) = (plan.inFile(number), BlockPlace(frozen: layer))
-            let read = node.state.withLock { $0.read(of: block, count: 1, at: place) }
+            let read = node.read(of: block, at: place)
             if local.contains(layer.set), let request = source.request(for: read, in: session) {
                 result.fills[block] = .layer(length: layer.bounds.length, request)
             } else {
@@ -112,7 +112,7 @@ final class BlockFiller: Sendable {
         let (node, top) = (job.node, LayoutChunk(chunk: job.extent.chunk, set: set))
         while !job.session.isDead {
             try deadline.check()
-            let (place, found) = node.state.withLock { state in
+            let (place, found) = node.inspect { state in
                 let plan = Plan([job.block], top, state, state.map.inheritance)
                 return (state.map.place(of: job.block.chunk), plan)
             }
@@ -135,7 +135,7 @@ final class BlockFiller: Sendable {
         _ blocks: ArraySlice<FileBlock>, _ top: LayoutChunk, of node: OpenInode,
         _ deadline: Deadline
     ) throws(FileError) -> Plan? {
-        let plan = node.state.withLock { Plan(blocks, top, $0, $0.hiddenContent) }
+        let plan = node.inspect { Plan(blocks, top, $0, $0.hiddenContent) }
         if plan == nil { try files.resolveInheritance(top.chunk.index, of: node, deadline) }
         return plan
     }
@@ -146,7 +146,7 @@ final class BlockFiller: Sendable {
         -> Set<SetID>
     {
         let disk = routes.view(of: plan.top.set)?.configuration.primary
-        let heardAt = node.state.withLock { $0.validity.heardAt }
+        let heardAt = node.inspect { $0.validity.heardAt }
         func number(of set: SetID) -> RecordNumber? {
             routes.numbers { $0.number(of: set, heard: heardAt) }
         }
@@ -203,7 +203,7 @@ final class BlockFiller: Sendable {
         let number = try layers.fill(
             extents, into: plan.top, cuts: plan.cuts, needsChunk: false, session: session, deadline)
         guard number != nil else { return try startOver(plan.top.chunk.index, of: node, deadline) }
-        node.state.withLock { state in
+        node.note { state in
             for extent in extents {
                 state.noteWritten(plan.inFile(extent.block), truncation: plan.top.bounds.truncation)
             }
@@ -214,7 +214,7 @@ final class BlockFiller: Sendable {
     private func startOver(_ chunk: UInt32, of node: OpenInode, _ deadline: Deadline)
         throws(FileError)
     {
-        node.state.withLock { $0.forgetChain(of: chunk) }
+        node.note { $0.forgetChain(of: chunk) }
         try deadline.pause(Limits.retryFirst)
     }
 }

@@ -2,25 +2,26 @@
 //
 //   call      replicas                                   callers
 //   read      each in turn, until one returns the data   ReplicaReader, LayerRequests
-//   sender    one, without waiting                       BlockFetcher
+//   start     one, without waiting                       BlockFetcher
+//   compare   all                                        ReplicaReader
 //   confirm   the primary and then one backup            ReplicaSelector
 //   request   none; a chunk server makes the read        BlockFiller, ChunkCopier
 //
-// `StripeReader` takes the reads of coded layers.
+// It passes the reads of coded layers to `StripeReader`, so its callers need not know of stripes.
 //
 // Invariant: a request names a record number that covers every write before `BlockRead.heardAt`, or
 // none. Without a number, only a primary that holds its lease answers (C11, C13).
 
-package import Base
+import Base
 import ClientMetadata
-package import ClientPure
+import ClientPure
 import ClientSessions
 import Platform
 import Transport
 import Wire
 
 /// Consecutive blocks of one chunk or layer.
-package struct BlockRead {
+struct BlockRead {
     let set: SetID
     let chunk: ChunkID
     let truncation: UInt32
@@ -35,7 +36,7 @@ package struct BlockRead {
 
 extension BlockRead {
     /// A read of the present content of a layer. `cuts` apply only if the layer is not frozen.
-    package init(_ layer: ChunkLayer, cuts: [Cut] = [], block: UInt16, count: Int) {
+    init(_ layer: ChunkLayer, cuts: [Cut] = [], block: UInt16, count: Int) {
         self.init(
             set: layer.set, chunk: layer.chunk, truncation: layer.bounds.truncation,
             cuts: layer.bounds.isFrozen ? [] : cuts, block: block, count: count,
@@ -63,20 +64,22 @@ enum BlockAnswer<Content> {
     case unavailable
 }
 
-package final class BlockSource: Sendable {
+final class BlockSource: Sendable {
     /// The shortest time that a live server gets for a read. It covers a hard disk's first reply,
     /// for which there is no measurement yet.
     private static let replyTimeout = Interval.milliseconds(1_500)
     /// A fetch leaves a silent server sooner than the `read` that follows its failure.
-    package static let fetchTimeouts = RequestTimeouts(
+    static let fetchTimeouts = RequestTimeouts(
         silence: .milliseconds(500), reply: replyTimeout, includesConnect: true)
     static let timeouts = RequestTimeouts(silence: .seconds(1), reply: replyTimeout)
+    /// The time that the leader gets to name the replicas of a set.
+    static let routeTimeout = Interval.seconds(1)
 
     private let metadata: MetadataClient
-    private let routes: SetRoutes
+    let routes: SetRoutes
     private let pool: ConnectionPool
-    let sender: ReadSender
-    package let stripes: StripeReader
+    private let sender: ReadSender
+    let stripes: StripeReader
 
     init(metadata: MetadataClient, routes: SetRoutes, pool: ConnectionPool) {
         (self.metadata, self.routes, self.pool) = (metadata, routes, pool)
@@ -104,8 +107,13 @@ package final class BlockSource: Sendable {
             backupFrom: routes.numbers { $0.number(of: read.set, heard: read.heardAt) })
     }
 
+    /// What this client knows of the way to a read's set. A change justifies another attempt.
+    func route(of read: BlockRead) -> (view: SetView?, mayUseBackups: Bool) {
+        (routes.view(of: read.set), mayUseBackups(for: read))
+    }
+
     /// Whether this client knows the record number with which a backup serves the read.
-    func mayUseBackups(for read: BlockRead) -> Bool {
+    private func mayUseBackups(for read: BlockRead) -> Bool {
         routes.numbers { $0.number(of: read.set, heard: read.heardAt) } != nil
     }
 
@@ -221,7 +229,45 @@ package final class BlockSource: Sendable {
         return reply?.status == .damaged && reply?.pieces.first?.extent.codec == .lost
     }
 
+    /// Follows a read that was unavailable. Logs the wait, and asks where its sets are now.
+    func relocate(_ read: BlockRead, waitingSince since: Instant, _ deadline: Deadline) {
+        let isCoded = read.stripe != nil
+        let disks = read.sets.compactMap(routes.view).flatMap(\.locations)
+            .filter { !isCoded || !routes.isHealthy($0) }
+        if !disks.isEmpty {
+            metadata.masters.waits.note(
+                "a read from \(isCoded ? "group" : "set") \(read.set)", since: since,
+                for: disks.map(\.address.logText).joined(separator: ", "),
+                isCoded ? "too few shards are available" : "no replica can answer")
+        }
+        routes.refresh(read.sets, within: Self.routeTimeout, deadline)
+    }
+
     // MARK: Reads that do not wait
+
+    /// Sends a read to one disk; see `ReadSender.start`. `choose` selects a replica, and the record
+    /// that a backup must have. Returns false if the location or the permit is not cached.
+    func start(
+        _ read: BlockRead, pages: Range<Int>?, in session: ClientSession,
+        isUrgent: Bool, choose: (SetView) -> (DiskLocation, RecordNumber?)?,
+        willSend: (DiskID) -> Void, completion: @escaping ReadSender.Completion
+    ) -> Bool {
+        if let stripe = read.stripe {
+            let location = stripes.disk(of: read.block, in: stripe)
+            if let location { willSend(location.disk) }
+            stripes.start(
+                read, stripe, at: location, pages: pages, in: session, completion: completion)
+            return true
+        }
+        guard var request = request(for: read, in: session), let view = routes.view(of: read.set),
+            let (location, number) = choose(view)
+        else { return false }
+        willSend(location.disk)
+        if let number { request.backupFrom = number }
+        sender.start(
+            request, pages: pages, at: location, isUrgent: isUrgent, completion: completion)
+        return true
+    }
 
     /// Calls `completion` with the primary's last committed record if the backup has it too. Both
     /// servers answer `query`, which requests no block, from their index.

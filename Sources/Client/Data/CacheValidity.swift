@@ -1,29 +1,29 @@
 // How current the cached attributes, layout and content of one open file are (K2).
 
-package import Base
+import Base
 import ClientPure
 import Platform
 
-package struct CacheValidity {
+struct CacheValidity {
     /// Blocks in the cache are valid only under this tag.
     private(set) var tag: CacheTag
     /// The attributes and the layout came in different replies, and may not match.
-    package private(set) var isInconsistent = false
+    private(set) var isInconsistent = false
     /// The number of changes by other clients, and when the last one was seen.
-    package private(set) var changes = 0
-    package private(set) var changedAt = Instant.zero
+    private(set) var changes = 0
+    private(set) var changedAt = Instant.zero
     /// The last known change happened no later. A replica must be that current to serve a read.
     private(set) var heardAt = BootClock.now()
     /// A query that was sent at this time confirmed the layout.
     private var provenAt = BootClock.now()
     /// The cached size and content were current at this time.
-    package private(set) var validatedAt = BootClock.now()
+    private(set) var validatedAt = BootClock.now()
     /// The caches reflect all writes of other clients up to this change time.
-    package private(set) var validatedChange: Timestamp
+    private(set) var validatedChange: Timestamp
     /// When a replica last had no data for a block of an allocated chunk.
     private var missedAt = Instant.zero
     /// The file is known to have no `security.capability` attribute.
-    package private(set) var lacksCapability = false
+    private(set) var lacksCapability = false
 
     init(_ attributes: Attributes, truncation: UInt32) {
         tag = CacheTag(truncation: truncation, attributes: attributes)
@@ -31,7 +31,7 @@ package struct CacheValidity {
     }
 
     /// Whether the leader has confirmed the layout since the last missing block.
-    package var isLayoutProven: Bool { missedAt < provenAt }
+    var isLayoutProven: Bool { missedAt < provenAt }
 
     /// Records a reply for `count` blocks. A block without data is a hole, or the file was
     /// truncated and its chunk deleted.
@@ -50,7 +50,7 @@ package struct CacheValidity {
     /// The changes since `time` were this client's own.
     mutating func disregardChanges(since time: Instant) { changedAt = time }
     mutating func noteLayout(isConsistent: Bool) { isInconsistent = !isConsistent }
-    package mutating func noteCapability(isAbsent: Bool) { lacksCapability = isAbsent }
+    mutating func noteCapability(isAbsent: Bool) { lacksCapability = isAbsent }
 
     /// Invalidates all cached blocks.
     mutating func retag(_ attributes: Attributes, truncation: UInt32) {
@@ -64,7 +64,7 @@ package struct CacheValidity {
         validatedAt = max(validatedAt, asked)
     }
     /// A delegation shows that the caches are current.
-    package mutating func renew(at now: Instant) { validatedAt = now }
+    mutating func renew(at now: Instant) { validatedAt = now }
     /// Makes the next call revalidate the file.
-    package mutating func expire() { validatedAt = .zero }
+    mutating func expire() { validatedAt = .zero }
 }

@@ -1,14 +1,14 @@
 // Server-side copies of whole blocks, which do not pass through the client.
 
-package import Base
+import Base
 import ClientMetadata
 import ClientPure
-package import ClientSessions
+import ClientSessions
 import Platform
 import Wire
 
 /// Sends copy requests to the primary of the target chunk.
-package struct ChunkCopier: Sendable {
+struct ChunkCopier: Sendable {
     let metadata: MetadataClient
     let files: FileMetadata
     let replicas: ReplicaReader
@@ -19,7 +19,7 @@ package struct ChunkCopier: Sendable {
 
     /// Asks the target's primary to copy whole blocks. Returns the number of bytes, or 0 if a
     /// server-side copy is not possible. The caller has called `beginWrite` on the target.
-    package func copyOnServer(
+    func copyOnServer(
         _ source: OpenInode, _ offset: UInt64, to target: OpenInode, _ start: UInt64,
         count: UInt64, _ deadline: Deadline
     ) throws(FileError) -> UInt64 {
@@ -27,11 +27,11 @@ package struct ChunkCopier: Sendable {
         guard offset % block == 0, start % block == 0, count >= block else { return 0 }
         // A server copies from one layer only, and cannot withdraw a request before a barrier.
         let isPlain = [source, target].allSatisfy { node in
-            node.state.withLock { $0.label.volume == .none && !$0.map.isLayered }
+            node.inspect { $0.label.volume == .none && !$0.map.isLayered }
         }
         guard isPlain else { return 0 }
         // Earlier writes to the target must precede the copy.
-        if !target.state.withLock({ $0.buffer.isClean }) { try flusher.settle(target, deadline) }
+        if target.hasUnsettledWrites { try flusher.settle(target, deadline) }
         let (from, to) = (FileBlock(at: offset), FileBlock(at: start))
         let left = Limits.blocksPerChunk - Int(max(from.blockInChunk, to.blockInChunk))
         let blocks = min(Int(count / block), left, CopyRequest.blocks)
@@ -47,10 +47,10 @@ package struct ChunkCopier: Sendable {
             try metadata.permits(.read, on: [place.chunk], source.session, deadline) != nil,
             let writing = try metadata.permits(.write, on: [new.chunk], target.session, deadline)
         else { return 0 }
-        let parts = target.state.withLock {
+        let parts = target.inspect {
             (truncation: $0.map.truncation, cuts: $0.map.cuts(of: to.chunk))
         }
-        let read = source.state.withLock { $0.read(of: from, count: blocks, at: place) }
+        let read = source.read(of: from, count: blocks, at: place)
         guard var old = replicas.source.request(for: read, in: source.session) else { return 0 }
         old.backupFrom = nil
         if let first = SetRoutes.primary(of: sourceView), first.disk != primary.disk {
@@ -68,7 +68,7 @@ package struct ChunkCopier: Sendable {
                 truncation: parts.truncation, cuts: parts.cuts, permits: writing,
                 fenceVersion: target.session.fenceVersion),
             chunk: new.chunk, block: to.blockInChunk,
-            fileEnd: max(target.state.withLock { $0.size }, start + UInt64(blocks) * block),
+            fileEnd: max(target.size, start + UInt64(blocks) * block),
             modified: metadata.masters.writeTime(), source: old)
         let call = ReplicaCall(request.frame(), to: primary)
         guard parts.cuts.isEmpty, let reply = try pool.write([call], until: deadline)[0],
@@ -76,7 +76,7 @@ package struct ChunkCopier: Sendable {
         else { return 0 }
         routes.numbers { $0.wrote(new.set, reply.number) }
         let copied = UInt64(blocks) * block
-        target.state.withLock { state in
+        target.note { state in
             for index in 0..<UInt32(blocks) {
                 let block = FileBlock(rawValue: to.rawValue + index)
                 state.reads.poison(block)

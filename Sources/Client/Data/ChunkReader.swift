@@ -59,7 +59,7 @@ package final class ChunkReader: Sendable {
     }
 
     private let files: FileMetadata
-    private let replicas: ReplicaReader
+    let replicas: ReplicaReader
     private let fetcher: BlockFetcher
     private let memory: ReadAheadMemory
     private let cache: Monitor<BlockCache>
@@ -89,19 +89,19 @@ package final class ChunkReader: Sendable {
             let (changes, truncation) = try prepare(node, deadline)
             let count = try readOnce(
                 file, at: offset, into: buffer, isDirect: isDirect, isKept: isKept, deadline)
-            let (isProven, isSame, size) = node.state.withLock { state in
+            let (isProven, isSame, size) = node.inspect { state in
                 (state.validity.isLayoutProven, state.contentVersion == changes, state.size)
             }
             if !isProven { try files.refresh([node], deadline) }
             // A concurrent local write may have extended the file.
             let isWhole = count == buffer.count || size <= offset + UInt64(count)
-            if isSame, isWhole, isProven || node.state.withLock({ $0.contentVersion == changes }) {
+            if isSame, isWhole, isProven || node.inspect({ $0.contentVersion == changes }) {
                 return count
             }
             restarts += 1
             guard restarts > Self.maxRestarts else { continue }
             // A read may mix concurrent writes, but truncated bytes must not appear as zeros.
-            let isTruncated = node.state.withLock { $0.map.truncation != truncation }
+            let isTruncated = node.inspect { $0.map.truncation != truncation }
             guard isTruncated, buffer.prefix(count).contains(0) else { return count }
             try deadline.check()
         }
@@ -112,7 +112,7 @@ package final class ChunkReader: Sendable {
     private func prepare(_ node: OpenInode, _ deadline: Deadline) throws(FileError) -> (Int, UInt32)
     {
         while true {
-            let (isDead, isInconsistent, version) = node.state.withLock { state in
+            let (isDead, isInconsistent, version) = node.note { state in
                 state.pages.markCached()
                 let version = (state.contentVersion, state.map.truncation)
                 return (state.session.isDead, state.validity.isInconsistent, version)
@@ -132,7 +132,7 @@ package final class ChunkReader: Sendable {
         isDirect: Bool, isKept: Bool, _ deadline: Deadline
     ) throws(FileError) -> Int {
         let node = file.node
-        let size = node.state.withLock { $0.size }
+        let size = node.size
         guard offset < size, !buffer.isEmpty else { return 0 }
         let count = Int(min(UInt64(buffer.count), size - offset))
         let start = BootClock.now()
@@ -198,7 +198,7 @@ package final class ChunkReader: Sendable {
                 let source = try files.source(of: span.block, in: node, deadline)
                 // Other writers can outdate each chain before it is used.
                 guard source != .unknown,
-                    node.state.withLock({ $0.map.source(of: span.block) }) == .unknown
+                    node.inspect({ $0.map.source(of: span.block) }) == .unknown
                 else { continue }
                 if source == .absent { content = [] } else { fallthrough }
             case .missing:
@@ -210,7 +210,7 @@ package final class ChunkReader: Sendable {
             case .fetch(let fetch):
                 let id = fetch.id
                 try fetch.hasEnded.wait(deadline) { $0 ? () : nil }
-                let (pieces, isPartial) = node.state.withLock {
+                let (pieces, isPartial) = node.inspect {
                     ($0.reads.pieces(of: id, for: span.block), $0.reads[id]?.pages != nil)
                 }
                 guard let pieces else {
@@ -232,7 +232,7 @@ package final class ChunkReader: Sendable {
                     replicas.assemble(own, into: target, from: span.range.lowerBound, of: node)
                 {
                     finish(id, span.block, keep: nil, view.tag, of: node)
-                    let newer = node.state.withLock { $0.buffer.overlay(of: span.block) }
+                    let newer = node.inspect { $0.buffer.overlay(of: span.block) }
                     return try newer.isEmpty ? () : overlay(target, span, newer)
                 }
                 content = replicas.assemble(own, span.block, size: view.size, of: node)
@@ -243,14 +243,14 @@ package final class ChunkReader: Sendable {
                 content = try replicas.readFromAnyReplica(span.block, of: node, deadline)
             }
             guard let content else { continue }
-            let newer = node.state.withLock { $0.buffer.overlay(of: span.block) }
+            let newer = node.inspect { $0.buffer.overlay(of: span.block) }
             return try fill(target, span, from: content, view.overlay + newer)
         }
     }
 
     /// Captures the state of a block under one lock.
     private func view(of span: BlockSpan, in node: OpenInode) -> View {
-        node.state.withLock { state in
+        node.inspect { state in
             let overlay = state.buffer.overlay(of: span.block)
             var view = View(
                 source: .overlay, overlay: overlay, size: state.size, tag: state.validity.tag)
@@ -331,7 +331,7 @@ package final class ChunkReader: Sendable {
         _ id: UInt64, _ block: FileBlock, keep content: [UInt8]?, _ tag: CacheTag,
         of node: OpenInode
     ) {
-        node.state.withLock { state in
+        node.note { state in
             if let content, state.validity.tag == tag, state.reads[id]?.isUsable(for: block) == true
             {
                 cache.withLock { $0.insert(node.inode, block, tag: tag, content: content) }

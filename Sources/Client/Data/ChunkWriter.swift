@@ -2,15 +2,15 @@
 //
 // Invariant: compression and checksums run on the thread that writes or flushes, without a lock.
 
-package import Base
+import Base
 import Blocks
 import ClientPure
-package import ClientSessions
+import ClientSessions
 import Platform
 import Wire
 
 /// Turns writes into extents. The `Flusher` makes them durable.
-package final class ChunkWriter: Sendable {
+final class ChunkWriter: Sendable {
     private let files: FileMetadata
     private let filler: BlockFiller
     private let queues: WriteQueues
@@ -33,13 +33,13 @@ package final class ChunkWriter: Sendable {
     /// Buffers bytes. The caller has called `beginWrite`. Without `defersFills`, a block that needs
     /// a fill is sent at once. Returns the number of bytes accepted; an error is thrown only if
     /// there are none.
-    package func write(
+    func write(
         _ bytes: UnsafeRawBufferPointer, to node: OpenInode, at offset: UInt64, _ now: Timestamp,
         defersFills: Bool, _ deadline: Deadline
     ) throws(FileError) -> Int {
         var waits: [(SetID, WriteJob)] = []
         defer { enqueue(waits) }
-        let (modified, failures) = node.state.withLock { state in
+        let (modified, failures) = node.note { state in
             state.writes.noteTime(isExplicit: false)
             state.writes.noteStart(at: offset, size: state.size, isClean: state.buffer.isClean)
             return (state.date(now), state.buffer.failures)
@@ -74,7 +74,7 @@ package final class ChunkWriter: Sendable {
         } catch {
             if taken == 0 { throw error }
         }
-        node.state.withLock { state in
+        node.note { state in
             guard state.buffer.failures == failures else { return }
             state.writes.noteWrite(offset..<offset + UInt64(taken), known: state.attributes.size)
         }
@@ -175,7 +175,7 @@ package final class ChunkWriter: Sendable {
                 if error == .interrupted || error == .timedOut { throw error }
                 if error == .io, session.isDead { continue }
                 // The masters' disks are full. No handle could report a closed file's loss.
-                if error == .noSpace, node.state.withLock({ $0.buffer.isDeferred }) { throw error }
+                if error == .noSpace, node.inspect({ $0.buffer.isDeferred }) { throw error }
                 node.change { $0.buffer.drop(block, error) }
                 return []
             }
@@ -196,8 +196,7 @@ package final class ChunkWriter: Sendable {
     /// A closed file is filled first, because its writes must stay buffered if a disk is full.
     private func mayAttachFills(of node: OpenInode, to set: SetID, _ session: ClientSession) -> Bool
     {
-        queues.takesFills(for: set, session)
-            && !node.state.withLock { $0.buffer.isDeferred }
+        queues.takesFills(for: set, session) && !node.inspect { $0.buffer.isDeferred }
     }
 
     private static func seal(

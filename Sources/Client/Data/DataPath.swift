@@ -1,59 +1,64 @@
 // Constructs the components of the data layer. Each one refers only to those built before it.
+//
+// `FileEditor`, `Revalidator`, `FilePrefetcher` and `Reporter` use its internal parts. They are
+// built afterwards, because some of them need `Namespace` or `FileLocks`, which need a `DataPath`.
 
 import Base
 package import ClientMetadata
-package import ClientPure
+import ClientPure
 package import ClientSessions
-package import Platform
+import Platform
 
 package final class DataPath: Sendable {
-    /// Distinguishes the clients that share a `ClientMemory`.
-    let number: UInt64
-    package let names: NameHints
-    package let recovery: RecoveryLog?
-    package let flushList = FlushList()
-    package let invalidations = InvalidationQueue()
-    package let references: InodeReferences
+    /// The open files and their handles.
     package let table: OpenTable
-    package let cache: Monitor<BlockCache>
-    package let routes: SetRoutes
-    package let pool: ConnectionPool
-    package let losses: LossLog
-    package let budget: WriteBudget
-    package let salvage: Salvage
-    package let queues: WriteQueues
-    package let source: BlockSource
-    package let layers: Layers
-    package let gate: WriteGate
+    /// Keeps the sessions, sizes and layouts of open files current.
     package let files: FileMetadata
-    package let replicas: ReplicaReader
-    package let fetcher: BlockFetcher
-    package let readAhead: ReadAheadMemory
+    /// Reads open files through the block cache.
     package let reader: ChunkReader
-    package let writer: ChunkWriter
+    /// Makes writes durable.
     package let flusher: Flusher
-    package let copier: ChunkCopier
+    /// The changes that were lost after their calls had succeeded.
+    package let losses: LossLog
+    /// Reads and writes the layers of chunks without an open file.
+    package let layers: Layers
 
-    package init(metadata: MetadataClient, connector: any ServerConnector, memory: ClientMemory) {
+    let names: NameHints
+    let recovery: RecoveryLog?
+    let invalidations: InvalidationQueue
+    let cache: Monitor<BlockCache>
+    let readAhead: ReadAheadMemory
+    let fetcher: BlockFetcher
+    let routes: SetRoutes
+    let pool: ConnectionPool
+    let budget: WriteBudget
+    let gate: WriteGate
+    let writer: ChunkWriter
+    let copier: ChunkCopier
+    let queues: WriteQueues
+    let flushList = FlushList()
+
+    package init(
+        metadata: MetadataClient, connector: any ServerConnector, memory: ClientMemory,
+        references: InodeReferences, invalidations: InvalidationQueue
+    ) {
         (names, recovery) = (metadata.names, metadata.masters.recovery)
-        (number, cache, readAhead) = (memory.addClient(), memory.cache, memory.readAhead)
-        references = InodeReferences(recovery: recovery)
+        (cache, readAhead, self.invalidations) = (memory.cache, memory.readAhead, invalidations)
+        let number = memory.addClient()
         table = OpenTable(metadata: metadata, references: references, client: number)
         let reachability = Reachability(connector: connector)
         routes = SetRoutes(masters: metadata.masters, reachability: reachability)
         pool = ConnectionPool(connector: connector, reachability: reachability)
-        losses = LossLog(names: names, recovery: recovery)
         budget = WriteBudget(memory.writes, client: number)
-        salvage = Salvage(bound: budget.bound)
-        source = BlockSource(metadata: metadata, routes: routes, pool: pool)
+        losses = LossLog(names: names, recovery: recovery, salvage: Salvage(bound: budget.bound))
+        let source = BlockSource(metadata: metadata, routes: routes, pool: pool)
         layers = Layers(metadata: metadata, source: source, routes: routes, pool: pool)
         gate = WriteGate(metadata: metadata, layers: layers)
         files = FileMetadata(
             metadata: metadata, layers: layers, gate: gate, invalidations: invalidations,
-            salvage: salvage)
-        replicas = ReplicaReader(
-            source: source, files: files, layers: layers, routes: routes,
-            waits: metadata.masters.waits)
+            salvage: losses.salvage)
+        let replicas = ReplicaReader(
+            source: source, files: files, layers: layers)
         fetcher = BlockFetcher(
             metadata: metadata, files: files, source: source, routes: routes, pool: pool,
             cache: cache)
@@ -66,9 +71,24 @@ package final class DataPath: Sendable {
             cache: cache, budget: budget, flushList: flushList)
         flusher = Flusher(
             metadata: metadata, files: files, writer: writer, routes: routes, budget: budget,
-            flushList: flushList, losses: losses, salvage: salvage)
+            flushList: flushList, losses: losses, table: table)
         copier = ChunkCopier(
             metadata: metadata, files: files, replicas: replicas, flusher: flusher, routes: routes,
             pool: pool, cache: cache)
+    }
+
+    /// Starts write-back, and the retries of writes.
+    package func start(in threads: BackgroundThreads) {
+        threads.start("write-back") { [flusher] in flusher.run() }
+        threads.start("write-retry") { [queues] in queues.runRetries() }
+    }
+
+    /// Ends those threads. Closes the connections once `stopUsers` has ended all other users.
+    package func close(after stopUsers: () -> Void) {
+        flushList.close()
+        queues.close()
+        stopUsers()
+        pool.close()
+        budget.close()
     }
 }

@@ -14,7 +14,7 @@ package final class FileMetadata: Sendable {
     /// The interval at which files in the kernel's cache are revalidated.
     package static let revalidationInterval = Interval.milliseconds(400)
     /// The maximum age of a cached size or block when a call uses it.
-    package static let cacheAge = Interval.milliseconds(500)
+    static let cacheAge = Interval.milliseconds(500)
 
     private let metadata: MetadataClient
     private let layers: Layers
@@ -35,29 +35,27 @@ package final class FileMetadata: Sendable {
     func locate(
         _ chunk: UInt32, of node: OpenInode, _ deadline: Deadline
     ) throws(FileError) -> FileMap.Place {
-        let known = node.state.withLock { $0.map.place(of: chunk) }
+        let known = node.inspect { $0.map.place(of: chunk) }
         guard known == .unknown else { return known }
         let first = chunk / Self.layoutSpan * Self.layoutSpan
         try learnLayout(of: node, first: first, count: Self.layoutSpan, deadline)
-        return node.state.withLock { $0.map.place(of: chunk) }
+        return node.inspect { $0.map.place(of: chunk) }
     }
 
     /// Returns the source of a block. It is unknown only if the file has just changed.
     func source(
         of block: FileBlock, in node: OpenInode, _ deadline: Deadline
     ) throws(FileError) -> FileMap.Source {
-        let (known, isLayered) = node.state.withLock {
-            ($0.map.source(of: block), $0.map.isLayered)
-        }
+        let (known, isLayered) = node.inspect { ($0.map.source(of: block), $0.map.isLayered) }
         guard known == .unknown else { return known }
         if isLayered { return try resolve(block, of: node, deadline) }
         _ = try locate(block.chunk, of: node, deadline)
-        return node.state.withLock { $0.map.source(of: block) }
+        return node.inspect { $0.map.source(of: block) }
     }
 
     /// Learns the sources of all blocks of a chunk.
     func resolve(_ chunk: UInt32, of node: OpenInode, _ deadline: Deadline) throws(FileError) {
-        if node.state.withLock({ $0.map.isLayered }) {
+        if node.inspect({ $0.map.isLayered }) {
             _ = try resolve(FileBlock(chunk: chunk, block: 0), of: node, deadline)
         } else {
             _ = try locate(chunk, of: node, deadline)
@@ -68,10 +66,10 @@ package final class FileMetadata: Sendable {
     private func resolve(
         _ block: FileBlock, of node: OpenInode, _ deadline: Deadline
     ) throws(FileError) -> FileMap.Source {
-        let (version, index) = (node.state.withLock { $0.map.layers.version }, block.chunk)
+        let (version, index) = (node.inspect { $0.map.layers.version }, block.chunk)
         var chain = try layers.chain(of: node.inode, index: index, deadline)
         var stored: [[UInt32]] = []
-        let mayGuess = node.state.withLock {
+        let mayGuess = node.inspect {
             $0.map.layers.mayGuess && !$0.attributes.flags.contains(.sparse)
         }
         let guess = mayGuess ? ChainMap(guessing: chain) : nil
@@ -80,7 +78,7 @@ package final class FileMetadata: Sendable {
             (chain, stored) = (surveyed.chain, surveyed.stored)
         }
         let map = guess ?? ChainMap(chain, stored: stored)
-        return node.state.update { state in
+        return node.change { state in
             state.learn(map, chain.layout, of: index, version: version)
             let isFresh = chain.layout.truncation == state.map.truncation
             return state.map.source(of: block, isFresh: isFresh)
@@ -91,21 +89,21 @@ package final class FileMetadata: Sendable {
     func resolveInheritance(_ chunk: UInt32, of node: OpenInode, _ deadline: Deadline)
         throws(FileError)
     {
-        guard let known = node.state.withLock({ $0.map.layers.unsurveyed[chunk] }) else {
+        guard let known = node.inspect({ $0.map.layers.unsurveyed[chunk] }) else {
             return try resolve(chunk, of: node, deadline)
         }
         let found = try layers.survey(
             known, of: node.inode, index: chunk, isForWriter: true, deadline)
         let map = ChainMap(found.chain, stored: found.stored)
-        node.state.update { $0.learn(map, found.chain.layout, of: chunk, version: nil) }
+        node.change { $0.learn(map, found.chain.layout, of: chunk, version: nil) }
     }
 
     /// Whether no layer of a chunk is allocated.
-    package func isUnallocated(_ chunk: UInt32, of node: OpenInode, _ deadline: Deadline)
+    func isUnallocated(_ chunk: UInt32, of node: OpenInode, _ deadline: Deadline)
         throws(FileError) -> Bool
     {
         guard try locate(chunk, of: node, deadline) == .absent else { return false }
-        guard node.state.withLock({ $0.map.isLayered }) else { return true }
+        guard node.inspect({ $0.map.isLayered }) else { return true }
         return try layers.chain(of: node.inode, index: chunk, deadline).layers.isEmpty
     }
 
@@ -116,7 +114,7 @@ package final class FileMetadata: Sendable {
         let last = UInt32(Limits.fileSize / UInt64(Limits.chunk))
         let count = min(count, last - first)
         let layout = try metadata.ask(.layout(node.inode, first: first, count: count), deadline)
-        node.state.update { $0.learn(layout, first: first, count: count) }
+        node.change { $0.learn(layout, first: first, count: count) }
     }
 
     /// Returns the location of a chunk for a write, and allocates the chunk if necessary.
@@ -133,19 +131,19 @@ package final class FileMetadata: Sendable {
                 if try announceOverwrites(of: node, deadline) { return place }
                 continue
             }
-            let count = node.state.withLock { $0.allocation(at: chunk) }
+            let count = node.note { $0.allocation(at: chunk) }
             let change = Change.allocate(node.inode, first: chunk, count: count)
             if case .layout(let layout)? = try grants.changeLocally(change, deadline) {
-                node.state.update { $0.learn(layout, first: chunk, count: count) }
+                node.change { $0.learn(layout, first: chunk, count: count) }
                 continue
             }
             let session = node.session
-            if node.state.withLock({ $0.map.isLayered }),
+            if node.inspect({ $0.map.isLayered }),
                 let new = try layers.addOverlay(to: node.inode, index: chunk, session, deadline),
                 new.chain.top != nil
             {
                 if chunk == 0 { grants.learnFirstChunk(new.chain.layout) }
-                node.state.update { $0.learn(unsurveyed: new.chain, of: chunk) }
+                node.change { $0.learn(unsurveyed: new.chain, of: chunk) }
                 continue
             }
             let outcome = try session.unlessEnded { () throws(FileError) in
@@ -154,9 +152,9 @@ package final class FileMetadata: Sendable {
             guard let outcome else { continue }
             guard case .layout(let layout) = outcome else { throw .io }
             if chunk == 0 { grants.learnFirstChunk(layout) }
-            node.state.update { $0.learn(layout, first: chunk, count: count) }
+            node.change { $0.learn(layout, first: chunk, count: count) }
             // Retry if the set has lost all members, or the file was just truncated.
-            if case .at(let place) = node.state.withLock({ $0.map.place(of: chunk) }),
+            if case .at(let place) = node.inspect({ $0.map.place(of: chunk) }),
                 try announceOverwrites(of: node, deadline)
             {
                 return place
@@ -169,7 +167,7 @@ package final class FileMetadata: Sendable {
     private func announceOverwrites(of node: OpenInode, _ deadline: Deadline) throws(FileError)
         -> Bool
     {
-        guard let session = node.state.withLock({ $0.needsAnnouncement ? $0.session : nil }) else {
+        guard let session = node.inspect({ $0.needsAnnouncement ? $0.session : nil }) else {
             return true
         }
         let announced: Void? = try session.unlessEnded { () throws(FileError) in
@@ -184,11 +182,11 @@ package final class FileMetadata: Sendable {
     {
         try reopenIfExpired(node, deadline)
         let now = BootClock.now()
-        guard node.state.withLock({ now - $0.validity.validatedAt > maxAge }) else { return }
-        guard grants.holds(.renewedDelegation, on: node.inode) else {
+        guard node.inspect({ now - $0.validity.validatedAt > maxAge }) else { return }
+        guard grants.keepsCurrent(node.inode) else {
             return try refresh([node], deadline)
         }
-        node.state.withLock { $0.validity.renew(at: now) }
+        node.renew(at: now)
     }
 
     /// Queries the current size and layout of files, both from the same moment.
@@ -198,7 +196,7 @@ package final class FileMetadata: Sendable {
             let page = rest.prefix(Limits.extendedFiles)
             rest = rest.dropFirst(page.count)
             let marks = page.map { node in
-                node.state.withLock {
+                node.inspect {
                     FileEnd(
                         inode: node.inode, end: $0.validity.isLayoutProven ? 0 : 1,
                         truncation: $0.map.truncation,
@@ -208,8 +206,9 @@ package final class FileMetadata: Sendable {
             let asked = BootClock.now()
             let outcomes = try metadata.ask(.look(marks), deadline)
             for (index, node) in page.enumerated() {
-                node.state.update {
-                    $0.adopt(outcomes[index], truncation: marks[index].truncation, asked: asked)
+                node.change {
+                    $0.applyRevalidation(
+                        outcomes[index], truncation: marks[index].truncation, asked: asked)
                 }
             }
             if nodes.count == 1, case .failed(let error) = outcomes[0] { throw error }
@@ -217,11 +216,11 @@ package final class FileMetadata: Sendable {
     }
 
     /// Revalidates the files that are in the kernel's cache.
-    package func revalidateCached(_ nodes: [OpenInode]) {
+    func revalidateCached(_ nodes: [OpenInode]) {
         let start = BootClock.now()
         let kept = nodes.filter { node in
-            !grants.holds(.renewedDelegation, on: node.inode)
-                && node.state.withLock { $0.pages.isCached }
+            !grants.keepsCurrent(node.inode)
+                && node.inspect { $0.pages.isCached }
         }
         do throws(FileError) {
             try refresh(kept, Deadline(Limits.requestTimeout))
@@ -249,7 +248,7 @@ package final class FileMetadata: Sendable {
                 }
             } catch {
                 guard error == .stale else { throw error }
-                if let writes = node.state.withLock({ $0.closedWrites }) { salvage.add(writes) }
+                if let writes = node.inspect({ $0.closedWrites }) { salvage.add(writes) }
                 node.abandonMissing()
                 throw error
             }
@@ -259,9 +258,9 @@ package final class FileMetadata: Sendable {
     private func reopen(_ node: OpenInode, in session: ClientSession, _ deadline: Deadline)
         throws(FileError)
     {
-        let (epoch, isWritable) = (grants.epoch, node.state.withLock { $0.isWritable })
-        let (attributes, layout, _) = try metadata.open(
-            node.inode, forWriting: isWritable, in: session, deadline)
+        let (epoch, isWritable) = (grants.epoch, node.inspect { $0.isWritable })
+        let (attributes, layout, _) = try metadata.ask(
+            .open(node.inode, forWriting: isWritable), in: session, deadline)
         // Writes under a lock must not be sent late, when another client may hold the lock.
         let neededRight = grants.holds(.lock(in: node.session), on: node.inode)
         let isCounted = node.change { state -> Bool in

@@ -1,12 +1,12 @@
 // The files that have work for the write-back thread.
 
-package import Base
+import Base
 import ClientPure
 import Platform
 import Synchronization
 
 /// The open files that have unsettled writes.
-package final class FlushList: Sendable {
+final class FlushList: Sendable {
     private struct State {
         /// A file that was closed and reopened may be listed twice.
         var nodes: [InodeID: [OpenInode]] = [:]
@@ -19,11 +19,11 @@ package final class FlushList: Sendable {
     private let progress = Atomic<Int64>(0)
 
     /// Whether some closed file has writes that a crash would lose.
-    package var hasDeferred: Bool { deferredFiles.load(ordering: .acquiring) > 0 }
+    var hasDeferred: Bool { deferredFiles.load(ordering: .acquiring) > 0 }
     func countDeferred(_ change: Int) { deferredFiles.add(change, ordering: .releasing) }
 
     /// All writes to closed files from before this time are settled.
-    package var settledThrough: Instant {
+    var settledThrough: Instant {
         Instant(nanoseconds: progress.load(ordering: .acquiring))
     }
     func noteSettled(through time: Instant) {
@@ -35,7 +35,7 @@ package final class FlushList: Sendable {
     }
     /// Wakes the write-back thread.
     func wake() { state.update { $0.isWoken = true } }
-    package func close() { state.update { $0.isClosed = true } }
+    func close() { state.update { $0.isClosed = true } }
     /// Waits for `wake` or `interval`, and returns the files. Returns nil after `close`.
     func next(atMost interval: Interval) -> [OpenInode]? {
         state.wait(atMost: interval, polling: false) { state -> Void? in
@@ -48,7 +48,7 @@ package final class FlushList: Sendable {
         return isClosed ? nil : nodes
     }
     /// The listed files, by ascending inode.
-    package var nodes: [OpenInode] {
+    var nodes: [OpenInode] {
         // Sorting happens outside the lock, which the first write to each file needs.
         let nodes = state.withLock { $0.nodes.values.flatMap { $0 } }
         let inodes = nodes.map { $0.inode }
@@ -57,7 +57,7 @@ package final class FlushList: Sendable {
     /// Removes a file if it is clean. Returns whether it did.
     func removeClean(_ node: OpenInode) -> Bool {
         state.withLock { list -> Bool in
-            let isClean = node.state.withLock { state -> Bool in
+            let isClean = node.note { state -> Bool in
                 if state.buffer.isClean { state.writes.leaveFlushList() }
                 return state.buffer.isClean
             }

@@ -1,6 +1,9 @@
 // Makes buffered writes durable, on request or by background write-back. To "settle" a write is to
 // store its data on all replicas and then commit the file's size and mtime at the masters.
 //
+// A sync runs `beginSync`, `settle`, `secureSize` and `endSync`, in this order. `SizeCommit` makes
+// its decisions.
+//
 // Invariants:
 //  1. A size is committed only after the data is on disk at every replica (K5).
 //  2. Data that was acknowledged under an outdated truncation number is written again under the
@@ -8,24 +11,26 @@
 
 package import Base
 import Blocks
-import ClientMetadata
-import ClientPure
+package import ClientMetadata
+package import ClientPure
 package import ClientSessions
 import Logging
 import Platform
 
-/// A call that may leave the size and mtime uncommitted, if the masters can recover them.
-package enum SyncCall {
-    /// `fsync` and `fdatasync`. Other clients detect an overwrite only by its mtime (K11).
-    case sync
-    /// It does not wait for the journal, and so cannot rely on it.
-    case close
+/// A sync whose data is stored, and that has yet to wait for the journal.
+package struct PendingSync {
+    fileprivate let last: UInt64
+    fileprivate let commitsSize: Bool
+    /// The mtime was set after the last write.
+    package let isDated: Bool
+    /// The entries to wait for.
+    package let journal: JournalScope
 }
 
 /// Settles the writes of open files.
 package final class Flusher: Sendable {
     /// A crash of the client loses no write that is older than this.
-    package static let lossWindow = Interval.seconds(1)
+    static let lossWindow = Interval.seconds(1)
     /// A write is sent at this age and settled in the next round. That leaves time for the journal
     /// within `lossWindow`.
     private static let age = Interval.milliseconds(650)
@@ -48,13 +53,14 @@ package final class Flusher: Sendable {
     private let budget: WriteBudget
     private let flushList: FlushList
     private let losses: LossLog
-    private let salvage: Salvage
+    private let table: OpenTable
+    private var salvage: Salvage { losses.salvage }
     private var masters: MasterSession { metadata.masters }
     private var grants: Grants { metadata.grants }
 
     init(
         metadata: MetadataClient, files: FileMetadata, writer: ChunkWriter, routes: SetRoutes,
-        budget: WriteBudget, flushList: FlushList, losses: LossLog, salvage: Salvage
+        budget: WriteBudget, flushList: FlushList, losses: LossLog, table: OpenTable
     ) {
         self.metadata = metadata
         self.files = files
@@ -63,56 +69,147 @@ package final class Flusher: Sendable {
         self.budget = budget
         self.flushList = flushList
         self.losses = losses
-        self.salvage = salvage
+        self.table = table
     }
 
-    private enum Step {
-        case send([FileBlock])
-        case restore
-        /// The session has ended.
-        case ended
-        case arrived
+    // MARK: Syncs
+
+    /// Stores the earlier writes to a file, beginning with the stage `unsent`. The caller then
+    /// commits the journal, which is already on its way, and calls `endSync`.
+    package func beginSync(of node: OpenInode, for call: SyncCall, _ deadline: Deadline)
+        throws(FileError) -> PendingSync
+    {
+        let (facts, last, isDated) = node.note { state in
+            state.writes.isNew = false
+            return (state.facts(for: call, at: .unsent), state.buffer.tick, state.writes.isDated)
+        }
+        var (journal, commitsSize) = (JournalScope.all, false)
+        if case .announce(let end, let thenCommits) = SizeCommit.decide(facts),
+            let position = try grants.announce(end, of: node.inode, deadline)
+        {
+            (journal, commitsSize) = (.changes(of: node.inode, andThrough: position), thenCommits)
+        }
+        if node.hasUnsettledWrites { try settle(node, for: call, deadline) }
+        return PendingSync(last: last, commitsSize: commitsSize, isDated: isDated, journal: journal)
     }
 
     /// Settles all earlier writes to a file, or records their loss as an error of the file (K6).
-    /// With `sync`, a size and mtime that the masters can recover after a crash of this client are
-    /// left to write-back, which commits them within a second.
-    package func settle(
-        _ node: OpenInode, for sync: SyncCall? = nil, _ deadline: Deadline
-    ) throws(FileError) {
-        while true {
-            do throws(FileError) {
-                try files.reopenIfExpired(node, deadline)
-            } catch {
-                // The file no longer exists. Its buffered writes are recorded as lost.
-                if error == .stale { return }
-                throw error
-            }
+    /// `SizeCommit` decides whether `call` may leave the size and mtime to write-back.
+    package func settle(_ node: OpenInode, for call: SyncCall = .flush, _ deadline: Deadline)
+        throws(FileError)
+    {
+        while try reopen(node, deadline) {
             let (last, blocks) = node.change { $0.demandAll() }
             let hasArrived = try node.session.extends.expecting { () throws(FileError) in
                 try writer.send(blocks, of: node, isAwaited: true, deadline)
-                if sync != nil { try delegateFile(node, through: last, deadline) }
+                if call != .flush { try delegateFile(node, for: call, through: last, deadline) }
                 return try arrive(node, through: last, deadline)
             }
-            guard hasArrived else { continue }
-            if let sync, try isRecoverable(sync, of: node, deadline) { return }
-            if try extend(node, deadline) { return }
+            if hasArrived, try secureSize(of: node, for: call, deadline) { return }
         }
     }
 
+    /// The stage `inFlight`. Without a delegation, the next stage commits the size and reports any
+    /// error of that.
+    private func delegateFile(
+        _ node: OpenInode, for call: SyncCall, through last: UInt64, _ deadline: Deadline
+    ) throws(FileError) {
+        guard let session = metadata.sessionToDelegate(node.inode) else { return }
+        try node.beginExtend(deadline)
+        defer { node.endExtend() }
+        let facts = node.note { state in
+            var facts = state.facts(for: call, at: .inFlight)
+            facts.hasWrites = state.session === session && state.buffer.isPending(through: last)
+            return facts
+        }
+        guard case .requestDelegation(let isLonger) = SizeCommit.decide(facts) else { return }
+        try metadata.requestDelegation(of: node.inode, isLonger: isLonger, in: session, deadline)
+    }
+
+    /// The stage `stored`. Returns false if the data must be written again.
+    private func secureSize(of node: OpenInode, for call: SyncCall, _ deadline: Deadline)
+        throws(FileError) -> Bool
+    {
+        // A commit in progress does not cover this data, and withdraws the announcement.
+        try node.beginExtend(deadline)
+        defer { node.endExtend() }
+        var facts = SyncFacts(call, .stored, end: nil)
+        if call != .flush {
+            let session: ClientSession
+            (facts, session) = node.inspect { ($0.facts(for: call, at: .stored), $0.session) }
+            facts.cover = facts.end.flatMap { grants.cover(of: $0, on: node.inode, in: session) }
+        }
+        return SizeCommit.decide(facts) == .commit ? try commitSize(of: node, deadline) : true
+    }
+
+    package func endSync(_ sync: PendingSync, of node: OpenInode, _ deadline: Deadline)
+        throws(FileError)
+    {
+        node.change { $0.buffer.markSynced(through: sync.last) }
+        if sync.commitsSize { _ = try extend(node, deadline) }
+    }
+
+    // MARK: Closes
+
+    /// What the `close` of a descriptor must wait for.
+    package func wait(atCloseOf file: OpenFile) -> CloseWait {
+        var facts = CloseFacts(
+            isDurable: metadata.hasJournal && !metadata.writesBack,
+            isDelegated: grants.holds(.delegation, on: file.inode), mayWrite: file.options.write)
+        if facts.isDelegated {
+            file.node.inspect { state in
+                (facts.isNew, facts.hasUnsynced) = (state.writes.isNew, state.buffer.hasUnsynced)
+                (facts.isRemoved, facts.isInVolume) = (state.isRemoved, state.label.volume != .none)
+            }
+        }
+        return CloseWait.decide(facts)
+    }
+
+    /// Leaves the writes of a closed descriptor to write-back. Returns false instead if write-back
+    /// has fallen behind the loss window.
+    package func deferWrites(of node: OpenInode) -> Bool {
+        guard BootClock.now() - flushList.settledThrough < Self.lossWindow else { return false }
+        node.change { $0.buffer.deferWrites() }
+        return true
+    }
+
+    /// Stores the writes for a `close` that cannot rely on the journal.
+    package func settleAtClose(_ node: OpenInode, _ deadline: Deadline) throws(FileError) {
+        guard let last = node.inspect({ $0.buffer.isClean ? nil : $0.buffer.tick }) else { return }
+        try settle(node, for: .close(awaitsJournal: false), deadline)
+        if grants.holds(.fileDelegation, on: node.inode) {
+            node.change { $0.buffer.markSynced(through: last) }
+        }
+    }
+
+    // MARK: Stores and publications
+
     /// Waits until the replicas have all earlier writes to a file, without committing its size.
     package func store(_ node: OpenInode, _ deadline: Deadline) throws(FileError) {
-        while true {
-            do throws(FileError) {
-                try files.reopenIfExpired(node, deadline)
-            } catch {
-                if error == .stale { return }
-                throw error
-            }
+        while try reopen(node, deadline) {
             let (last, blocks) = node.change { $0.demandAll() }
             try writer.send(blocks, of: node, isAwaited: true, deadline)
             if try arrive(node, through: last, deadline) { return }
         }
+    }
+
+    /// Makes the writes to a file durable before its publication.
+    package func store(_ node: OpenInode, for publication: Publication, _ deadline: Deadline)
+        throws(FileError)
+    {
+        let (volume, isNameless) = node.inspect { ($0.label.volume, $0.isNameless) }
+        // Another thread can open the published file before the reply arrives. It would take an
+        // uncommitted end for the size, so a file that is cut must have none.
+        let isCut = publication.size < node.size
+        // The leader may have to recall this client's own allowance for the new directories. The
+        // return of a write lease waits for uncommitted sizes, so the publication must have none.
+        if isCut || !publication.directories.isEmpty && grants.limitsFiles(in: volume) {
+            try settle(node, deadline)
+        } else {
+            try store(node, deadline)
+        }
+        // A nameless file ends with its session.
+        if node.session.isDead { throw isNameless ? .io : .notFound }
     }
 
     /// Settles stored writes with a publication, which `send` makes from their end and their record
@@ -122,9 +219,7 @@ package final class Flusher: Sendable {
         send: (FileEnd, [SetNumber]) throws(FileError) -> Outcome
     ) throws(FileError) -> Attributes? {
         try node.beginExtend(deadline)
-        let (next, isStranded) = node.state.withLock {
-            ($0.nextEnd(of: node.inode), $0.buffer.isStranded)
-        }
+        let (next, isStranded) = node.note { ($0.nextEnd(of: node.inode), $0.buffer.isStranded) }
         // With nothing to commit, the request must not delay the return of the write lease.
         if next == nil { node.endExtend() }
         defer { if next != nil { node.endExtend() } }
@@ -136,7 +231,7 @@ package final class Flusher: Sendable {
             routes.numbers { $0.announced(numbers) }
             node.change { state in
                 if let next { state.buffer.settle(next.0) }
-                _ = state.adopt(attributes, layout, cutAt: attributes.size, knownChunks: 0)
+                _ = state.applyTruncation(attributes, layout, to: attributes.size, knownChunks: 0)
             }
             return attributes
         case .extended: return nil
@@ -144,11 +239,33 @@ package final class Flusher: Sendable {
         }
     }
 
+    // MARK: Several files
+
     /// Settles several files, ordered by inode.
     package func settle(_ nodes: [OpenInode], _ deadline: Deadline) throws(FileError) {
         try flush(nodes, threads: Self.concurrency.awaited, deadline)
         // Some files may have changed meanwhile, or have failed.
         for node in nodes { try settle(node, deadline) }
+    }
+
+    /// The files that write-back has not yet found clean, ordered by inode.
+    package var unsettledFiles: [OpenInode] { flushList.nodes }
+    package func settleAll(_ deadline: Deadline) throws(FileError) {
+        try settle(unsettledFiles, deadline)
+    }
+    /// Records the writes that cannot be settled as lost. Returns false if there are any.
+    package func settleOrAbandonAll(_ deadline: Deadline) -> Bool {
+        if (try? settleAll(deadline)) != nil { return true }
+        var isSettled = true
+        for node in unsettledFiles {
+            do throws(FileError) {
+                try settle(node, deadline)
+            } catch {
+                isSettled = false
+                node.change { $0.buffer.abandon(error) }
+            }
+        }
+        return isSettled
     }
 
     /// Makes one attempt to settle several files, ordered by inode. Their data is sent
@@ -175,7 +292,7 @@ package final class Flusher: Sendable {
     private func sending<Value: Sendable>(
         _ nodes: [OpenInode], threads: Int, _ send: @escaping @Sendable (OpenInode) -> Value
     ) -> [Value] {
-        let layered = nodes.count { $0.state.withLock { $0.map.isLayered } }
+        let layered = nodes.count { $0.inspect { $0.map.isLayered } }
         guard layered > 1 else { return nodes.map(send) }
         let forBacklog = min(layered / Self.concurrency.backlogPerThread, Self.concurrency.awaited)
         return inParallel(nodes, threads: min(layered, max(threads, forBacklog)), send)
@@ -187,10 +304,32 @@ package final class Flusher: Sendable {
         try extendTogether(nodes, deadline)
         for node in nodes {
             let isCommitted = try extend(node, deadline)
-            if !isCommitted || node.state.withLock({ $0.buffer.isStranded }) {
+            if !isCommitted || node.inspect({ $0.buffer.isStranded }) {
                 try settle(node, deadline)
             }
         }
+    }
+
+    // MARK: Data and sizes
+
+    /// Continues a file in a new session if necessary. Returns false if the file has ceased to
+    /// exist. Its buffered writes are then recorded as lost.
+    private func reopen(_ node: OpenInode, _ deadline: Deadline) throws(FileError) -> Bool {
+        do throws(FileError) {
+            try files.reopenIfExpired(node, deadline)
+            return true
+        } catch {
+            guard error == .stale else { throw error }
+            return false
+        }
+    }
+
+    private enum Step {
+        case send([FileBlock])
+        case restore
+        /// The session has ended.
+        case ended
+        case arrived
     }
 
     /// Waits for the replies to all writes up to `last`. Returns false if some must be repeated.
@@ -198,7 +337,7 @@ package final class Flusher: Sendable {
         _ node: OpenInode, through last: UInt64, _ deadline: Deadline
     ) throws(FileError) -> Bool {
         while true {
-            let step = try node.state.wait(deadline) { state -> Step? in
+            let step = try node.wait(deadline) { state -> Step? in
                 if state.session.isDead { return .ended }
                 let ready = state.buffer.takeReady()
                 if !ready.isEmpty { return .send(ready) }
@@ -223,8 +362,15 @@ package final class Flusher: Sendable {
     ) throws(FileError) -> Bool {
         try node.beginExtend(deadline)
         defer { node.endExtend() }
+        return try commitSize(of: node, atLeast: least, deadline)
+    }
+
+    /// The caller has called `beginExtend`.
+    private func commitSize(of node: OpenInode, atLeast least: UInt64 = 0, _ deadline: Deadline)
+        throws(FileError) -> Bool
+    {
         let now = least > 0 ? masters.writeTime() : .zero
-        let next = node.state.withLock { $0.nextEnd(of: node.inode, atLeast: least, now) }
+        let next = node.note { $0.nextEnd(of: node.inode, atLeast: least, now) }
         guard let (settlement, end) = next else { return true }
         let session = node.session
         let outcome: FileEndOutcome
@@ -255,8 +401,8 @@ package final class Flusher: Sendable {
             node.change { $0.buffer.refuse(settlement, error) }
             return true
         case .outdated(let attributes, let layout):
-            node.state.update { state in
-                state.adopt(attributes, layout, first: 0, count: 0)
+            node.change { state in
+                state.adopt(attributes, layout, chunks: 0)
                 state.buffer.overtake()
             }
             try restoreWhenAnswered(node, deadline)
@@ -270,7 +416,7 @@ package final class Flusher: Sendable {
     ) {
         guard case .done(let after) = outcome else { return }
         let isKept = settlement.extents > 0 && !settlement.isSynced
-        let writes = node.state.withLock { state in
+        let writes = node.inspect { state in
             UnconfirmedWrites(
                 before: state.attributes, after: after, truncation: state.map.truncation,
                 layers: isKept && after.size <= max(settlement.end, state.attributes.size)
@@ -300,7 +446,7 @@ package final class Flusher: Sendable {
         defer { for file in pending { file.node.endExtend() } }
         for node in arrived {
             try node.beginExtend(deadline)
-            if let (settlement, end) = node.state.withLock({ $0.nextEnd(of: node.inode) }) {
+            if let (settlement, end) = node.note({ $0.nextEnd(of: node.inode) }) {
                 pending.append((node, settlement, end))
             } else {
                 node.endExtend()
@@ -332,59 +478,6 @@ package final class Flusher: Sendable {
         return outcome
     }
 
-    /// Announces, while a sync sends its data, that a delegated file may be newer or longer than
-    /// the masters know. Returns the journal position that includes the announcement, or nil if the
-    /// size and mtime must be committed after the data.
-    package func announceSync(_ node: OpenInode, _ deadline: Deadline) throws(FileError) -> UInt64?
-    {
-        let (isLonger, dated) = node.state.withLock { state -> (Bool?, UInt64?) in
-            guard !state.buffer.isStranded, state.buffer.modified != nil else { return (nil, nil) }
-            return (state.hasPlainEnd ? state.size > state.attributes.size : nil, state.datedEnd)
-        }
-        if let dated { return try grants.openEnd(of: node.inode, datedAt: dated, deadline) }
-        guard let isLonger else { return nil }
-        return try grants.openEnd(of: node.inode, isLonger: isLonger, deadline)
-    }
-    /// Requests the delegation of a shared file while its data is in flight (K22). That saves the
-    /// commit after the data.
-    private func delegateFile(
-        _ node: OpenInode, through last: UInt64, _ deadline: Deadline
-    ) throws(FileError) {
-        guard let session = masters.liveSession, metadata.hasJournal,
-            !grants.holds(.remainingDelegation, on: node.inode)
-        else { return }
-        try node.beginExtend(deadline)
-        defer { node.endExtend() }
-        let isLonger = node.state.withLock { state -> Bool? in
-            guard state.session === session, state.buffer.isPending(through: last),
-                !state.buffer.isStranded, state.buffer.failures == 0, state.hasPlainEnd
-            else { return nil }
-            guard state.size > state.attributes.size else { return false }
-            return state.writes.tailCheckedAt == nil ? nil : true
-        }
-        guard let isLonger else { return }
-        // Without a delegation, the caller commits the size and reports any error of that.
-        try metadata.requestDelegation(of: node.inode, isLonger: isLonger, in: session, deadline)
-    }
-
-    /// Whether the masters know of the acknowledged data, or can recover it if this client dies.
-    private func isRecoverable(
-        _ call: SyncCall, of node: OpenInode, _ deadline: Deadline
-    ) throws(FileError) -> Bool {
-        let (isSizeKnown, hasPlainEnd, dated) = node.state.withLock {
-            ($0.isSizeKnown, $0.hasPlainEnd, $0.datedEnd)
-        }
-        guard hasPlainEnd || dated != nil else { return false }
-        // A commit in progress does not cover this data, and withdraws the announcement.
-        try node.beginExtend(deadline)
-        defer { node.endExtend() }
-        if let dated {
-            return call == .sync && grants.holds(.datedEnd(size: dated), on: node.inode)
-        }
-        return grants.holds(.fileEnd(isLonger: !isSizeKnown, in: node.session), on: node.inode)
-            || call == .sync && grants.holds(.openEnd(isLonger: !isSizeKnown), on: node.inode)
-    }
-
     private func extend(
         _ files: [FileEnd], _ session: ClientSession, _ deadline: Deadline
     ) throws(FileError) -> [FileEndOutcome] {
@@ -401,15 +494,15 @@ package final class Flusher: Sendable {
         // A commit in progress must complete before any data is written again.
         try node.beginExtend(deadline)
         defer { node.endExtend() }
-        guard node.state.withLock({ $0.buffer.isStranded }) else { return }
-        let before = node.state.withLock { $0.map.truncation }
+        guard node.inspect({ $0.buffer.isStranded }) else { return }
+        let before = node.inspect { $0.map.truncation }
         do throws(FileError) {
             try files.refresh([node], deadline)
         } catch {
             guard error == .stale else { throw error }
             return node.abandonMissing()
         }
-        if node.state.withLock({ $0.map.truncation }) == before {
+        if node.inspect({ $0.map.truncation }) == before {
             // The chunk server has learned of the truncation before this client.
             try deadline.pause(Limits.retryFirst * 5)
         }
@@ -421,7 +514,7 @@ package final class Flusher: Sendable {
         _ node: OpenInode, _ deadline: Deadline
     ) throws(FileError) {
         // Nothing is sealed while the buffer is stranded, so this ends.
-        try node.state.wait(deadline) { $0.buffer.hasOpenFlights ? nil : () }
+        try node.wait(deadline) { $0.buffer.hasOpenFlights ? nil : () }
         node.change { state in
             state.buffer.restore(now: BootClock.now()) { try? BlockCodec.decode($0) }
         }
@@ -429,9 +522,8 @@ package final class Flusher: Sendable {
 
     // MARK: Write-back
 
-    /// Runs write-back until the flush list is closed. Calls `clean` for each file that has become
-    /// clean.
-    package func run(clean: (OpenInode) -> Void) {
+    /// Runs write-back until the flush list is closed.
+    func run() {
         while let nodes = flushList.next(atMost: Self.turn) {
             var oldest = BootClock.now()
             let due = sending(nodes, threads: Self.concurrency.background) { [self] node in
@@ -443,13 +535,11 @@ package final class Flusher: Sendable {
                 attempt { (deadline) throws(FileError) in _ = try extend(node, deadline) }
             }
             for node in nodes {
-                let since = node.state.withLock {
-                    $0.buffer.isDeferred ? $0.buffer.oldestWrite : nil
-                }
+                let since = node.inspect { $0.buffer.isDeferred ? $0.buffer.oldestWrite : nil }
                 if let since {
                     oldest = min(oldest, since)
                 } else if flushList.removeClean(node) {
-                    clean(node)
+                    table.release(node)
                 }
             }
             flushList.noteSettled(through: oldest)
@@ -473,8 +563,7 @@ package final class Flusher: Sendable {
         try files.reopenIfExpired(node, deadline)
         let (isUnderPressure, settleBytes) = (budget.isUnderPressure, budget.settleBytes)
         let now = BootClock.now()
-        // Selecting blocks changes no account and nothing that another thread waits for.
-        let (blocks, isStranded, isDue) = node.state.withLock { state in
+        let (blocks, isStranded, isDue) = node.note { state in
             // The leader counts no opens of a file in a delegated directory.
             var age =
                 isUnderPressure
@@ -491,6 +580,14 @@ package final class Flusher: Sendable {
         return isDue
     }
 
+    // MARK: Closed files
+
+    /// A file's new name must not become durable before the writes that preceded a close (K42).
+    package func settleIfClosed(_ inode: InodeID, _ deadline: Deadline) throws(FileError) {
+        guard let node = table.node(inode), node.inspect({ $0.buffer.isDeferred }) else { return }
+        try settle(node, deadline)
+    }
+
     /// Settles all closed files before a change destroys content of `victim` (K19). Their sizes
     /// then precede the change in the journal. The caller must not be in the `WriteGate` (V32).
     package func settleClosedFiles(before victim: InodeID?, _ deadline: Deadline) throws(FileError)
@@ -499,10 +596,10 @@ package final class Flusher: Sendable {
         try checkClosedFiles(deadline)
     }
     /// The same, but a loss does not refuse the change.
-    package func flushClosedFiles(before victim: InodeID?, _ deadline: Deadline) throws(FileError) {
+    func flushClosedFiles(before victim: InodeID?, _ deadline: Deadline) throws(FileError) {
         guard metadata.hasJournal, flushList.hasDeferred else { return }
         let closed = flushList.nodes.filter { node in
-            node.inode != victim && node.state.withLock { $0.buffer.isDeferred }
+            node.inode != victim && node.inspect { $0.buffer.isDeferred }
         }
         let start = BootClock.now()
         defer { SlowRequests.note("flush of files closed earlier", since: start) }
@@ -512,14 +609,14 @@ package final class Flusher: Sendable {
     /// Settles the closed files of one volume in a batch.
     package func settleClosedFiles(in volume: VolumeID, _ deadline: Deadline) throws(FileError) {
         let closed = flushList.nodes.filter { node in
-            node.state.withLock { $0.buffer.isDeferred && $0.label.volume == volume }
+            node.inspect { $0.buffer.isDeferred && $0.label.volume == volume }
         }
         try settle(closed, deadline)
         try checkClosedFiles(deadline)
     }
 
     /// Refuses to destroy content if closed files were lost (K19). It waits for no chunk server.
-    package func checkClosedFiles(_ deadline: Deadline) throws(FileError) {
+    func checkClosedFiles(_ deadline: Deadline) throws(FileError) {
         guard metadata.hasJournal else { return }
         // The journal of a dead session is reported as lost before the change can proceed.
         try metadata.commitJournal(.endedSession, deadline)

@@ -3,7 +3,7 @@
 // kernel forgets it (K13).
 
 package import Base
-import ClientSessions
+package import ClientSessions
 import FileTree
 import Platform
 
@@ -81,7 +81,7 @@ package final class InodeReferences: Sendable {
     private let state = Locked(State())
     private let recovery: RecoveryLog?
 
-    init(recovery: RecoveryLog?) { self.recovery = recovery }
+    package init(recovery: RecoveryLog?) { self.recovery = recovery }
 
     /// Counts a reference. `update` runs under the lock.
     package func add(

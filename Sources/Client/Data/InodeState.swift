@@ -1,10 +1,10 @@
 // The cached state of an open file, and how it follows replies of the masters, changes by other
 // clients and the end of its session.
 
-package import Base
-package import ClientMetadata
-package import ClientPure
-package import ClientSessions
+import Base
+import ClientMetadata
+import ClientPure
+import ClientSessions
 import Platform
 
 extension Attributes {
@@ -17,33 +17,33 @@ extension Attributes {
 }
 
 /// The state of an `OpenInode`, guarded by its lock.
-package struct InodeState {
+struct InodeState {
     /// For this long after a change by another client, a local change may hide a further one.
     private static let sharing = Interval.seconds(10)
 
     /// The session of the file's opens and writes. When it ends, the file resumes in a new one.
-    package private(set) var session: ClientSession
-    package private(set) var attributes: Attributes {
+    private(set) var session: ClientSession
+    private(set) var attributes: Attributes {
         didSet {
             pages.order.noteAttributes(from: oldValue, to: attributes)
             map.noteSize(attributes.size)
         }
     }
-    package private(set) var map: FileMap
+    private(set) var map: FileMap
     /// The volume whose write lease the buffered writes need.
-    package private(set) var label: VolumeLabel
+    private(set) var label: VolumeLabel
     /// The last barrier for which `map` is known to be thawed (V3).
     private(set) var stamp: BarrierNumber
     /// This client removed the file's last name, so its content is not needed after the last close.
-    package private(set) var isRemoved = false
+    private(set) var isRemoved = false
     // Each part changes only through its own methods.
-    package var buffer = WriteBuffer()
-    package var writes = WriteState()
-    package var reads = ReadState()
-    package var handles = HandleCounts()
+    var buffer = WriteBuffer()
+    var writes = WriteState()
+    var reads = ReadState()
+    var handles = HandleCounts()
     var records = FileRecords()
-    package var validity: CacheValidity
-    package var pages: PageCacheState
+    var validity: CacheValidity
+    var pages: PageCacheState
 
     init(
         _ attributes: Attributes, _ layout: Layout, _ session: ClientSession, epoch: Int
@@ -60,19 +60,19 @@ package struct InodeState {
     }
 
     /// Whether the file has buffered writes or can get some.
-    package var isWritable: Bool { handles.writers > 0 || !buffer.isClean }
+    var isWritable: Bool { handles.writers > 0 || !buffer.isClean }
     /// Whether the file was created without a name, and has not got one.
-    package var isNameless: Bool { attributes.flags.contains(.linkable) }
+    var isNameless: Bool { attributes.flags.contains(.linkable) }
     /// The size, including buffered writes.
-    package var size: UInt64 { max(attributes.size, buffer.end ?? 0) }
+    var size: UInt64 { max(attributes.size, buffer.end ?? 0) }
     /// Whether the masters' size covers everything that is acknowledged.
-    var isSizeKnown: Bool {
+    private var isSizeKnown: Bool {
         let settlement = buffer.settlement(of: attributes.size)
         return !buffer.isStranded && settlement.map { $0.end <= attributes.size } ?? true
     }
 
     /// The attributes, including buffered writes.
-    package var shown: Attributes {
+    var shown: Attributes {
         var shown = attributes
         shown.size = size
         if writes.isSparse { shown.flags.insert(.sparse) }
@@ -141,7 +141,7 @@ package struct InodeState {
     }
     /// A removed volume may have frozen the file under a barrier that no lease names, so the label
     /// comes with a layout that is at least as recent (E3).
-    package mutating func relabel(_ new: VolumeLabel, _ file: Attributes, _ layout: Layout) {
+    mutating func relabel(_ new: VolumeLabel, _ file: Attributes, _ layout: Layout) {
         label = new
         if layout.truncation > map.truncation { adoptThaw(file, layout) }
     }
@@ -152,18 +152,18 @@ package struct InodeState {
             map.learn(layout, first: 0, count: 1)
             reads.poisonAll()
         } else {
-            adopt(new, layout, first: 0, count: 1)
+            adopt(new, layout, chunks: 1)
         }
         stamp = max(stamp, layout.stamp)
     }
 
     /// The number of chunks to allocate, starting at `chunk`.
     mutating func allocation(at chunk: UInt32) -> UInt32 { map.allocation(at: chunk) }
-    package mutating func markRemoved() { isRemoved = true }
+    mutating func markRemoved() { isRemoved = true }
 
     /// Applies attributes that came without a layout. `end` is given if they answer a local change,
     /// and is the minimum size after that change.
-    package mutating func adopt(_ new: Attributes, own end: UInt64? = nil) {
+    mutating func adopt(_ new: Attributes, own end: UInt64? = nil) {
         guard !new.isOlder(than: attributes) else { return }
         let isSame = isContent(of: new) && new.changed == attributes.changed
         let isOwn =
@@ -180,8 +180,8 @@ package struct InodeState {
         if !isOwn || isShared { invalidate() }
     }
 
-    /// Applies attributes and a layout from the same reply.
-    package mutating func adopt(_ new: Attributes, _ layout: Layout, first: UInt32, count: UInt32) {
+    /// Applies attributes, and a layout of the first `chunks` chunks from the same reply.
+    mutating func adopt(_ new: Attributes, _ layout: Layout, chunks: UInt32) {
         let isCurrent = new.changed >= attributes.changed && layout.truncation >= map.truncation
         if layout.truncation == map.truncation {
             adopt(new)
@@ -189,13 +189,13 @@ package struct InodeState {
             if new.size > size { pages.order.noteGrowth() }
             attributes = new
         }
-        learn(layout, first: first, count: count)
+        learn(layout, first: 0, count: chunks)
         if isCurrent { validity.noteLayout(isConsistent: true) }
     }
 
     /// Applies the reply to a local truncation. Returns the attributes to show.
-    package mutating func adopt(
-        _ new: Attributes, _ layout: Layout, cutAt size: UInt64, knownChunks: UInt32 = 1
+    mutating func applyTruncation(
+        _ new: Attributes, _ layout: Layout, to size: UInt64, knownChunks: UInt32 = 1
     ) -> Attributes {
         let seen = validity.changedAt
         stamp = max(stamp, layout.stamp)
@@ -205,7 +205,7 @@ package struct InodeState {
         if layout.truncation == map.truncation {
             adopt(new, own: size)
         } else {
-            adopt(new, layout, first: 0, count: knownChunks)
+            adopt(new, layout, chunks: knownChunks)
             // The truncation was not a change by another client.
             validity.disregardChanges(since: seen)
         }
@@ -228,7 +228,7 @@ package struct InodeState {
     }
 
     /// Applies the reply to a revalidation that was sent at `asked` with this truncation number.
-    package mutating func adopt(_ outcome: FileEndOutcome, truncation: UInt32, asked: Instant) {
+    mutating func applyRevalidation(_ outcome: FileEndOutcome, truncation: UInt32, asked: Instant) {
         switch outcome {
         case .done(let new):
             guard truncation == map.truncation else { return }
@@ -237,7 +237,7 @@ package struct InodeState {
             if isCurrent { validity.noteLayout(isConsistent: true) }
             validity.confirm(change: new.changed)
         case .outdated(let new, let layout):
-            adopt(new, layout, first: 0, count: 0)
+            adopt(new, layout, chunks: 0)
             // A change of this client has hidden an earlier write of another one.
             if validity.validatedChange < new.changed {
                 validity.noteRemoteChange()
@@ -250,7 +250,7 @@ package struct InodeState {
 
     var hasUnreportedLoss: Bool { writes.reportedFailures < buffer.failures }
     /// The error that no handle has reported yet, unless the file is removed.
-    package var unreportedLoss: FileError? {
+    var unreportedLoss: FileError? {
         hasUnreportedLoss && !isRemoved ? buffer.lastFailure : nil
     }
     /// Marks all errors as reported. Returns their number and the last one.
@@ -264,8 +264,22 @@ package struct InodeState {
         let last = buffer.tick
         return (last, buffer.demand(through: last))
     }
-    var hasPlainEnd: Bool { writes.hasPlainEnd(size: size, known: attributes.size) }
-    var datedEnd: UInt64? { writes.datedEnd(size: size, known: attributes.size) }
+    /// What this file contributes to the decision of a sync.
+    func facts(for call: SyncCall, at stage: SyncFacts.Stage) -> SyncFacts {
+        // Once the data is stored, later writes of other threads do not concern the call.
+        let isLonger = stage == .stored ? !isSizeKnown : size > attributes.size
+        var facts = SyncFacts(call, stage, end: nil)
+        if writes.tail.isPlain(to: size, known: attributes.size) {
+            if !writes.isDated {
+                facts.end = .plain(isLonger: isLonger)
+            } else if size > attributes.size {
+                facts.end = .dated(size: size)
+            }
+        }
+        (facts.hasWrites, facts.isStranded) = (buffer.modified != nil, buffer.isStranded)
+        (facts.hasLoss, facts.isTailClean) = (buffer.failures > 0, writes.tailCheckedAt != nil)
+        return facts
+    }
     /// Whether a crash could leave new content under the mtime that others know (K50).
     var needsAnnouncement: Bool {
         writes.overwrites(known: attributes.size) && !isRemoved && !isNameless
@@ -335,7 +349,7 @@ package struct InodeState {
         handles.takeOpens()
         handles.countOpen()
         if isChanged || neededRight { buffer.abandon(.io) }
-        adopt(attributes, layout, first: 0, count: 1)
+        adopt(attributes, layout, chunks: 1)
         buffer.overtake()
         return true
     }

@@ -113,7 +113,7 @@ struct LayerRequests: Sendable {
                 "a request for a layer", since: since, for: "set \(first)", "no replica can answer")
             try deadline.pause((retry.next(now: BootClock.now()) ?? Limits.retryLast).jittered)
         }
-        routes.refresh(Set(sets).sorted(), within: ReplicaReader.routeTimeout, deadline)
+        routes.refresh(Set(sets).sorted(), within: BlockSource.routeTimeout, deadline)
     }
 
     /// Returns nil if the session has ended, or if a restricted client gets no permit.

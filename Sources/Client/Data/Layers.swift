@@ -15,7 +15,7 @@ import ClientMetadata
 import ClientPure
 package import ClientSessions
 import Platform
-import Wire
+package import Wire
 
 package enum LayerBlock {
     /// From the start of the block to its last visible byte; at least one byte.
@@ -73,6 +73,11 @@ package final class Layers: Sendable {
         self.metadata = metadata
         requests = LayerRequests(metadata: metadata, source: source, routes: routes, pool: pool)
     }
+
+    /// The disks of the sets and groups that hold layers.
+    package var routes: SetRoutes { requests.routes }
+    /// The shards of coded layers.
+    package var stripes: StripeReader { requests.source.stripes }
 
     // MARK: Chains
 
@@ -248,6 +253,18 @@ package final class Layers: Sendable {
     ) -> Extent {
         let place = ExtentPlace(chunk: chunk, block: block, start: 0, fileEnd: 0, modified: .zero)
         return BlockCodec.encode(content, at: place, probe: &probe)
+    }
+
+    /// Claims reserve space for a layer on all its disks, or with 0 bytes releases it (C20).
+    /// Returns their answers; nil stands for a disk that gave none.
+    package func reserve(_ bytes: Int, for layer: ChunkLayer, _ deadline: Deadline)
+        throws(FileError) -> Set<ChunkStatus?>
+    {
+        let members = routes.view(of: layer.set)?.locations ?? []
+        let request = ReserveRequest(chunk: layer.chunk, bytes: UInt32(clamping: bytes)).frame()
+        let calls = members.map { ReplicaCall(request, to: $0, isMeasured: false) }
+        let replies = try requests.pool.write(calls, BlockSource.fetchTimeouts, until: deadline)
+        return Set(replies.map { $0?.status })
     }
 
     /// Writes those of the blocks that a layer lacks (V4), under its truncation number. Returns a

@@ -6,6 +6,7 @@ import ClientMetadata
 package import ClientSessions
 import Logging
 import Platform
+import Synchronization
 import Wire
 
 package final class LossLog: Sendable {
@@ -32,14 +33,21 @@ package final class LossLog: Sendable {
     private let names: NameHints
     private let recovery: RecoveryLog?
     private let state: Locked<State>
+    private let hasFailed = Atomic<Bool>(false)
+    /// The content of lost files.
+    package let salvage: Salvage
 
-    init(names: NameHints, recovery: RecoveryLog? = nil) {
-        (self.names, self.recovery) = (names, recovery)
+    init(names: NameHints, recovery: RecoveryLog?, salvage: Salvage) {
+        (self.names, self.recovery, self.salvage) = (names, recovery, salvage)
         let isFirst = recovery?.hasPredecessor != true
         state = Locked(State(pending: PendingErrors(recovery), knowsRemovalPause: isFirst))
     }
 
     // MARK: Losses
+
+    /// Whether any write has been lost, including those that a handle reports by itself.
+    package var hasAny: Bool { hasFailed.load(ordering: .relaxed) }
+    package func noteAny() { hasFailed.store(true, ordering: .relaxed) }
 
     /// Logs a loss that an open descriptor will report. A file's blocks fail one by one, so further
     /// losses of the file are not logged for a while.
@@ -70,7 +78,7 @@ package final class LossLog: Sendable {
     }
 
     /// Records a loss that no open descriptor may report.
-    package func record(
+    func record(
         _ inode: InodeID, _ error: FileError, _ description: String,
         scope: PendingErrors.Scope = .content, pausesRemovals: Bool = true
     ) {
@@ -130,7 +138,10 @@ package final class LossLog: Sendable {
     package func endInheritance() { state.withLock { $0.pending.setErrors(to: $0.error) } }
 
     /// The file was removed, so no sync covers its lost changes any more.
-    package func dismiss(_ inode: InodeID) { state.withLock { _ = $0.pending.remove(inode) } }
+    package func dismiss(_ inode: InodeID) {
+        state.withLock { _ = $0.pending.remove(inode) }
+        salvage.dismiss(inode)
+    }
 
     /// Runs a truncation to size 0. If that succeeds, no sync covers the content lost before it.
     package func emptying(_ inode: InodeID, _ truncate: () throws(FileError) -> Attributes)

@@ -31,7 +31,7 @@ package final class OpenFile: Sendable {
         inode = node.inode
         self.node = node
         self.options = options
-        let (heard, file, truncation) = node.state.withLock {
+        let (heard, file, truncation) = node.inspect {
             ($0.writes.reportedFailures, $0.attributes, $0.map.truncation)
         }
         version = FileEnd(
@@ -42,7 +42,7 @@ package final class OpenFile: Sendable {
     package convenience init(inheriting record: HandleRecord, _ new: OpenFile) {
         self.init(number: record.number, node: new.node, options: new.options, isLocal: new.isLocal)
         // The record of the file's errors can be gone once every handle has reported them.
-        let count = node.state.withLock { $0.buffer.failures }
+        let count = node.inspect { $0.buffer.failures }
         reported.withLock {
             $0 = (min(record.flushReported, count), min(record.writeReported, count))
         }
@@ -72,7 +72,7 @@ package final class OpenFile: Sendable {
 
     /// The error that a write must return, if the file had one since this handle's last report.
     package func takeWriteError() -> FileError? {
-        let (failures, failure) = node.state.withLock { $0.reportFailures() }
+        let (failures, failure) = node.note { $0.reportFailures() }
         let isUnreported = reported.withLock { exchange(&$0.write, with: failures) < failures }
         return isUnreported ? failure : nil
     }
@@ -82,7 +82,7 @@ package final class OpenFile: Sendable {
     package func takeFlushError(isClose: Bool) -> FileError? {
         // A reader has lost nothing.
         if isClose, !options.write { return nil }
-        let (failures, failure) = node.state.withLock { $0.reportFailures() }
+        let (failures, failure) = node.note { $0.reportFailures() }
         let isUnreported = reported.withLock { reported in
             let remains = isClose && reported.write < failures
             defer { if !remains { reported = (failures, failures) } }
@@ -98,8 +98,8 @@ package final class OpenFile: Sendable {
         readAhead.withLock { body(&$0) }
     }
 
-    package var overwriteOrder: (close: UInt64, directory: InodeID)? { ordered.withLock { $0 } }
-    package func orderOverwrites(after close: UInt64, in directory: InodeID) {
+    var overwriteOrder: (close: UInt64, directory: InodeID)? { ordered.withLock { $0 } }
+    func orderOverwrites(after close: UInt64, in directory: InodeID) {
         ordered.withLock { $0 = (close, directory) }
     }
 }

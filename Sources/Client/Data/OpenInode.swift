@@ -7,26 +7,29 @@
 //  3. Attributes only advance. A reply older than the newest known one changes nothing.
 //  4. No read combines a size with chunks of other content. Attributes and a layout from different
 //     replies are inconsistent until one reply contains both.
+//  5. Only `change` can buffer, settle or lose a write, so the accounts always follow the buffer.
+//
+// Other modules cannot see the state. They use the methods in `OpenInodeCalls.swift` and
+// `OpenInodePages.swift`.
 
 package import Base
-package import ClientMetadata
+import ClientMetadata
 import ClientPure
 package import ClientSessions
-package import Platform
+import Platform
 
 /// Shared by the file's handles, the write-back thread and network callbacks.
 package final class OpenInode: Sendable {
-
     package let inode: InodeID
-    package let state: Monitor<InodeState>
+    private let state: Monitor<InodeState>
     private let budget: WriteBudget
     /// Weak, because the list retains dirty files.
     private weak let flushList: FlushList?
-    private let losses: LossLog
+    let losses: LossLog
     private let names: NameHints
     private let recovery: RecoveryLog?
 
-    package init(_ version: FileVersion, data: DataPath) {
+    init(_ version: FileVersion, data: DataPath) {
         inode = version.attributes.inode
         budget = data.budget
         flushList = data.flushList
@@ -39,11 +42,37 @@ package final class OpenInode: Sendable {
         state = Monitor(first, rank: .inode)
     }
 
-    package var session: ClientSession { state.withLock { $0.session } }
-    package var flags: InodeFlags { state.withLock { $0.attributes.flags } }
+    // MARK: Access to the state
 
-    /// Changes the write buffer. Wakes waiting threads, updates the budget and records losses.
-    package func change<Result>(_ body: (inout InodeState) -> Result) -> Result {
+    @inline(__always) func inspect<Result>(_ body: (borrowing InodeState) -> Result) -> Result {
+        state.withLock { body($0) }
+    }
+
+    /// Updates bookkeeping for which no thread waits. Traps if that affects the accounts.
+    @inline(__always) func note<Result>(_ body: (inout InodeState) -> Result) -> Result {
+        state.withLock { state in
+            let before = state.buffer.accounts
+            defer { precondition(state.buffer.accounts == before, "a note has changed the buffer") }
+            return body(&state)
+        }
+    }
+
+    /// Waits until `body`, which may make notes, returns a value. Errors: interrupted, timedOut.
+    func wait<Result>(_ deadline: Deadline, _ body: (inout InodeState) -> Result?)
+        throws(FileError) -> Result
+    {
+        try state.wait(deadline, body)
+    }
+    func wait<Result>(for body: (inout InodeState) -> Result?) -> Result { state.wait(for: body) }
+    /// Returns whether the condition has come true in time.
+    @discardableResult func wait(atMost interval: Interval, until isDone: (InodeState) -> Bool)
+        -> Bool
+    {
+        state.wait(atMost: interval) { isDone($0) ? () : nil } != nil
+    }
+
+    /// Makes any change. Wakes waiting threads, updates the budget and records losses.
+    func change<Result>(_ body: (inout InodeState) -> Result) -> Result {
         var (delta, mustList) = (0, false)
         let result = state.update { state -> Result in
             let (before, wasDeferred) = (state.buffer.accounts, state.buffer.isDeferred)
@@ -56,7 +85,7 @@ package final class OpenInode: Sendable {
             if after.failures > before.failures {
                 state.writes.noteLoss()
                 state.pages.retention.markDiverged()
-                budget.noteLoss()
+                losses.noteAny()
                 report(lostBytes: after.lost - before.lost, state, wasDeferred: wasDeferred)
             }
             record(&state)
@@ -70,8 +99,29 @@ package final class OpenInode: Sendable {
         return result
     }
 
+    // MARK: Errors and the recovery log
+
+    /// Makes the handles report a loss of which the `LossLog` knows already.
+    func failHandles() {
+        state.update { state in
+            state.buffer.noteLoss()
+            record(&state)
+        }
+    }
+    /// Adds the first reference. `hasLoss` means that the last close has left a loss unreported.
+    func enterTable(_ pages: PageLedger, hasLoss: Bool) {
+        state.withLock { state in
+            state.handles.retain()
+            if hasLoss {
+                state.buffer.noteLoss()
+                record(&state)
+            }
+            pages.restore(inode, &state)
+        }
+    }
+
     /// Brings the recovery log up to date with the write buffer.
-    func record(_ state: inout InodeState) {
+    private func record(_ state: inout InodeState) {
         if let recovery { state.records.update(inode, state.buffer, recovery, names) }
     }
     /// Lets a successor know that the kernel's size of the file is not too large (K34). An outdated
@@ -113,6 +163,8 @@ package final class OpenInode: Sendable {
         }
     }
 
+    // MARK: Writes
+
     /// Applies the reply for one extent.
     func answer(_ block: FileBlock, truncation: UInt32, _ outcome: ExtentOutcome) {
         let wantsFlusher = change { state -> Bool in
@@ -147,12 +199,12 @@ package final class OpenInode: Sendable {
     func endWrite() { state.update { $0.writes.endWrite() } }
 
     /// Excludes other commits of the size until `endExtend`. Errors: interrupted, timedOut.
-    package func beginExtend(_ deadline: Deadline) throws(FileError) {
+    func beginExtend(_ deadline: Deadline) throws(FileError) {
         try state.wait(deadline) { state -> Void? in
             state.writes.beginExtend() ? () : nil
         }
     }
-    package func endExtend() { state.update { $0.writes.endExtend() } }
+    func endExtend() { state.update { $0.writes.endExtend() } }
     /// Waits until no commit is in progress, and returns the number of commits so far.
     package func awaitCommits(_ deadline: Deadline) throws(FileError) -> Int {
         try state.wait(deadline) { $0.writes.finishedCommits }

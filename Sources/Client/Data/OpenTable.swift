@@ -5,8 +5,8 @@
 // attributes of such files for the queries that began earlier.
 
 package import Base
-import ClientMetadata
-package import ClientPure
+package import ClientMetadata
+import ClientPure
 package import ClientSessions
 import Platform
 import Synchronization
@@ -32,12 +32,14 @@ package final class OpenTable: Sendable {
     private let departures = Atomic(0)
     private let metadata: MetadataClient
     private let recovery: RecoveryLog?
+    private let references: InodeReferences
     private let known: Monitor<State>
     private let lastHandle: Atomic<UInt64>
     private let isInheriting: Atomic<Bool>
 
     init(metadata: MetadataClient, references: InodeReferences, client: UInt64) {
-        (self.metadata, recovery) = (metadata, metadata.masters.recovery)
+        (self.metadata, self.references) = (metadata, references)
+        recovery = metadata.masters.recovery
         let generation = recovery?.generation ?? 0
         // Each process, and each client that shares its memory, has its own range of handles.
         lastHandle = Atomic((generation &+ client) &<< 40)
@@ -50,11 +52,37 @@ package final class OpenTable: Sendable {
     package var isComplete: Bool { !isInheriting.load(ordering: .acquiring) }
     package func endTakeover() { isInheriting.store(false, ordering: .releasing) }
 
-    /// Makes a handle for a reference that `open` has added.
-    package func makeHandle(_ node: OpenInode, _ options: OpenOptions, isLocal: Bool) -> OpenFile {
-        OpenFile(
-            number: lastHandle.add(1, ordering: .relaxed).newValue, node: node, options: options,
-            isLocal: isLocal)
+    /// Makes the handle for an open, and returns it with the file's attributes. Calls `make` if the
+    /// file is not in the table.
+    package func open(
+        _ version: FileVersion, _ counter: OpenCounter, _ options: OpenOptions,
+        make: (FileVersion) -> OpenInode
+    ) -> (OpenFile, Attributes) {
+        let (node, isNew) = retain(version.attributes.inode) {
+            let node = make(version)
+            if case .nobody(let time) = counter { node.renew(at: time) }
+            return node
+        }
+        let (shown, isCounted) = node.addHandle(version, counter, options, isNew: isNew)
+        if !isCounted { metadata.close(node.inode, in: version.session) }
+        let isLocal = if case .delegation = counter { true } else { false }
+        let number = lastHandle.add(1, ordering: .relaxed).newValue
+        return (OpenFile(number: number, node: node, options: options, isLocal: isLocal), shown)
+    }
+
+    /// Ends a handle. Write-back continues with its unsettled data.
+    package func close(_ file: OpenFile) {
+        let node = file.node
+        node.noteFirstClose()
+        // A journal or a kernel can refer to a nameless file without a handle, and releases it.
+        let isAbandoned =
+            !metadata.hasJournal && recovery == nil
+            && node.inspect { $0.isNameless && $0.handles.users == 1 }
+            && !references.contains(file.inode)
+        if isAbandoned { node.discardNameless() }
+        if file.options.write { node.removeWriter(file.options) }
+        close(node)
+        if isAbandoned { references.queueRelease(file.inode) }
     }
 
     package var count: Int { known.withLock { $0.nodes.count } }
@@ -63,6 +91,20 @@ package final class OpenTable: Sendable {
     /// All open files, by ascending inode.
     package var nodes: [OpenInode] {
         known.withLock { Array($0.nodes.values) }.sorted { $0.inode < $1.inode }
+    }
+
+    /// The files whose opens the leader counts for this session, in ascending order.
+    package func inodes(countedIn session: ClientSession) -> [InodeID] {
+        nodes.filter { $0.inspect { $0.session === session && $0.handles.opens > 0 } }.map(\.inode)
+    }
+    /// A loss that the handles of a file that is open for writing have not reported yet.
+    package var unreportedWriteError: FileError? {
+        for node in nodes {
+            if let error = node.inspect({ $0.handles.writers > 0 ? $0.unreportedLoss : nil }) {
+                return error
+            }
+        }
+        return nil
     }
 
     package var mark: Mark { Mark(departures: departures.load(ordering: .acquiring)) }
@@ -86,7 +128,7 @@ package final class OpenTable: Sendable {
             else { return (node, reply) }
             return (node, last.attributes)
         }
-        return node?.state.update { state in
+        return node?.change { state in
             state.adopt(newest, own: isOwn ? newest.size : nil)
             return state.shown
         } ?? newest
@@ -95,10 +137,13 @@ package final class OpenTable: Sendable {
     /// Returns whether a file has an unreported loss, and marks it as reported.
     package func reportLoss(of inode: InodeID) -> Bool {
         known.withLock { state in
-            if state.lost.take(inode, then: {}) { return true }
+            if let record = state.lost.take(inode) {
+                recovery?.remove(record)
+                return true
+            }
             guard let node = state.nodes[inode] else { return false }
             defer { node.confirmReports() }
-            return node.state.withLock { state in
+            return node.note { state in
                 defer { state.writes.noteReported(state.buffer.failures) }
                 return state.hasUnreportedLoss
             }
@@ -108,41 +153,36 @@ package final class OpenTable: Sendable {
     /// Changes of these files were lost. Their present or next handles report the error.
     package func noteLoss(of inodes: [InodeID]) {
         known.withLock { known in
-            for node in inodes.compactMap({ known.nodes[$0] }) {
-                node.state.update { state in
-                    state.buffer.noteLoss()
-                    node.record(&state)
-                }
-            }
+            for inode in inodes { known.nodes[inode]?.failHandles() }
             for inode in inodes {
-                known.nodes[inode]?.state.withLock { $0.pages.retention.markDiverged() }
+                known.nodes[inode]?.markPagesDiverged()
                 known.pages.discard(inode)
             }
             for inode in inodes where known.nodes[inode] == nil { known.lost.add(inode) }
         }
     }
     /// Marks the kernel's pages of some files as stale. Returns the open ones among those files.
-    package func discardPages(of inodes: [InodeID]) -> [OpenInode] {
+    func discardPages(of inodes: [InodeID]) -> [OpenInode] {
         known.withLock { known in
             for inode in inodes {
                 known.pages.discard(inode)
-                known.nodes[inode]?.state.update { $0.discardContent() }
+                known.nodes[inode]?.change { $0.discardContent() }
             }
             return inodes.compactMap { known.nodes[$0] }
         }
     }
-    /// The kernel's pages of a closed file, as an open with this state would find them.
-    package func retention(of inode: InodeID, in state: InodeState) -> PageRetention {
-        var state = state
-        known.withLock { $0.pages.restore(inode, &state) }
+    /// The kernel's pages of a file that is not in the table, as an open would find them.
+    func retention(of node: OpenInode) -> PageRetention {
+        var state = node.inspect { copy $0 }
+        known.withLock { $0.pages.restore(node.inode, &state) }
         return state.pages.retention
     }
     /// Makes the next open of each file drop the kernel's pages.
-    package func outdatePages() {
+    func outdatePages() {
         known.withLock { known in
             known.pages.discardAll()
             for inode in known.nodes.keys.sorted() {
-                known.nodes[inode]?.state.withLock { $0.pages.retention.markOutdated() }
+                known.nodes[inode]?.markPagesOutdated()
             }
         }
     }
@@ -181,23 +221,16 @@ package final class OpenTable: Sendable {
         }
     }
     /// Adds a reference to a file. Calls `make` if the file is not in the table.
-    package func open(
-        _ inode: InodeID, make: () -> OpenInode
-    ) -> (node: OpenInode, isNew: Bool) {
+    private func retain(_ inode: InodeID, make: () -> OpenInode) -> (node: OpenInode, isNew: Bool) {
         known.withLock { known in
             if let node = known.nodes[inode] {
-                node.state.withLock { $0.handles.retain() }
+                node.note { $0.handles.retain() }
                 return (node, false)
             }
             let node = make()
-            node.state.withLock { state in
-                state.handles.retain()
-                known.lost.take(inode) {
-                    state.buffer.noteLoss()
-                    node.record(&state)
-                }
-                known.pages.restore(inode, &state)
-            }
+            let loss = known.lost.take(inode)
+            node.enterTable(known.pages, hasLoss: loss != nil)
+            if let loss { recovery?.remove(loss) }
             known.nodes[inode] = node
             return (node, true)
         }
@@ -206,19 +239,19 @@ package final class OpenTable: Sendable {
     package func use(_ node: OpenInode) -> Bool {
         known.withLock { known in
             guard known.nodes[node.inode] === node else { return false }
-            node.state.withLock { $0.handles.retain() }
+            node.note { $0.handles.retain() }
             return true
         }
     }
     /// Drops a reference.
     package func close(_ node: OpenInode) {
-        known.withLock { _ in node.state.withLock { $0.handles.release() } }
+        known.withLock { _ in node.note { $0.handles.release() } }
         release(node)
     }
     /// Removes a file that has no references and no unsettled writes, and notifies the leader.
-    package func release(_ node: OpenInode, isUrgent: Bool = false) {
+    func release(_ node: OpenInode, isUrgent: Bool = false) {
         let opens = known.withLock { known -> Int in
-            node.state.withLock { state -> Int in
+            node.note { state -> Int in
                 guard state.handles.users == 0, state.buffer.isClean,
                     known.kept[node.inode] == nil
                 else { return 0 }
@@ -255,12 +288,8 @@ private struct LostFiles {
         recovery?.remove(oldest.record)
     }
 
-    /// If the file is listed, calls `report`, removes the file and returns true.
-    @discardableResult mutating func take(_ inode: InodeID, then report: () -> Void) -> Bool {
-        guard let index = files.firstIndex(where: { $0.inode == inode }) else { return false }
-        report()
-        let file = files.remove(at: index)
-        recovery?.remove(file.record)
-        return true
+    /// Removes a listed file. The caller removes its record, after any that replaces it (K33).
+    mutating func take(_ inode: InodeID) -> RecoveryLog.Entry? {
+        files.firstIndex { $0.inode == inode }.map { files.remove(at: $0).record }
     }
 }

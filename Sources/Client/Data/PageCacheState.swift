@@ -3,33 +3,33 @@
 // Invariant: the kernel learns of a change within a second, so it may serve cached pages without a
 // request for each read.
 
-package import Base
-package import ClientPure
+import Base
+import ClientPure
 import Platform
 
 /// The kernel's cache of one file.
-package struct PageCacheState {
-    package var order: InvalidationOrder
-    package var retention = PageRetention()
+struct PageCacheState {
+    var order: InvalidationOrder
+    var retention = PageRetention()
     /// The kernel may have current pages of the file.
-    package private(set) var isCached = false
+    private(set) var isCached = false
     /// The last change that has outdated some pages.
     private var lastStaleChange: UInt64 = 0
     private var scatter = Scatter()
     /// Ranges that are being fetched for a prefill.
     private var planned: [Range<UInt64>] = []
     /// Prefills that are writing to the page cache now.
-    package private(set) var prefills = 0
+    private(set) var prefills = 0
     /// The file has changed during one of them.
-    package private(set) var hasStalePrefill = false
+    private(set) var hasStalePrefill = false
 
     init(size: UInt64) { order = InvalidationOrder(size: size) }
 
-    package var hasStalePages: Bool { order.finished < lastStaleChange }
+    var hasStalePages: Bool { order.finished < lastStaleChange }
     /// The kernel has dropped the pages that predate the known changes, and gets no more of them.
-    package var isSettled: Bool { order.isCurrent && !hasStalePrefill }
+    var isSettled: Bool { order.isCurrent && !hasStalePrefill }
 
-    package mutating func markCached() {
+    mutating func markCached() {
         isCached = true
         retention.markCached()
     }
@@ -39,7 +39,7 @@ package struct PageCacheState {
     }
     /// The kernel has the file open from an earlier process, with any pages (K34). If the file
     /// may be shorter than the kernel assumes, each short read must follow the invalidation.
-    package mutating func distrust(mayBeShorter: Bool) {
+    mutating func distrust(mayBeShorter: Bool) {
         inherit(.diverged)
         if mayBeShorter { order.forgetSize() }
         invalidate()
@@ -48,7 +48,7 @@ package struct PageCacheState {
     mutating func markEmptied() { isCached = false }
 
     /// Marks the kernel's pages and attributes as outdated.
-    package mutating func invalidate() {
+    mutating func invalidate() {
         order.noteChange()
         if isCached { lastStaleChange = order.changes }
         isCached = false
@@ -57,7 +57,7 @@ package struct PageCacheState {
     }
 
     /// Reserves the ranges to prefill after a read of `count` bytes.
-    package mutating func planPrefill(around offset: UInt64, count: Int, size: UInt64) -> [Range<
+    mutating func planPrefill(around offset: UInt64, count: Int, size: UInt64) -> [Range<
         UInt64
     >] {
         guard size > offset, !planned.contains(where: { $0.contains(offset) }) else { return [] }
@@ -66,15 +66,15 @@ package struct PageCacheState {
         planned += ranges
         return ranges
     }
-    package mutating func endPlan(_ ranges: [Range<UInt64>]) {
+    mutating func endPlan(_ ranges: [Range<UInt64>]) {
         planned.removeAll(where: ranges.contains)
     }
-    package mutating func beginPrefill() {
+    mutating func beginPrefill() {
         prefills += 1
         markCached()
     }
     /// Returns false if the prefill may have stored outdated pages, which need an invalidation.
-    package mutating func endPrefill() -> Bool {
+    mutating func endPrefill() -> Bool {
         prefills -= 1
         defer { if prefills == 0 { hasStalePrefill = false } }
         guard hasStalePrefill || !isCached else { return true }
@@ -95,22 +95,24 @@ package final class InvalidationQueue: Sendable {
     }
     private let state = Monitor(State())
 
+    package init() {}
+
     /// Whether a mount consumes the queue.
-    package var isFollowed: Bool { state.withLock { $0.isFollowed } }
+    var isFollowed: Bool { state.withLock { $0.isFollowed } }
 
     package func follow() { state.withLock { $0.isFollowed = true } }
 
     /// When the last complete check of all files in the kernel's cache began.
-    package var checkedAt: Instant { state.withLock { $0.checkedAt } }
+    var checkedAt: Instant { state.withLock { $0.checkedAt } }
     func noteCheck(at time: Instant) { state.withLock { $0.checkedAt = time } }
 
     /// When the leader last announced a lost writer (`AbandonedFileCheck`).
-    package var writerLostAt: Instant { state.withLock { $0.writerLostAt } }
+    var writerLostAt: Instant { state.withLock { $0.writerLostAt } }
     func noteLostWriter() { state.withLock { $0.writerLostAt = BootClock.now() } }
 
     /// Requests the invalidation of a file's changes so far. Returns the number of the last one.
     @discardableResult package func request(_ node: OpenInode) -> UInt64 {
-        let (change, isDue) = node.state.withLock { state in
+        let (change, isDue) = node.note { state in
             state.pages.order.request()
             return (state.pages.order.changes, state.pages.order.isDue)
         }
@@ -143,9 +145,7 @@ package final class InvalidationQueue: Sendable {
         guard isFollowed else { return true }
         let end = BootClock.now() + Limits.lockPark
         return zip(nodes, nodes.map { request($0) }).allSatisfy { node, change in
-            node.state.wait(atMost: end - BootClock.now()) {
-                $0.pages.order.finished >= change ? true : nil
-            } ?? false
+            node.wait(atMost: end - BootClock.now()) { $0.pages.order.finished >= change }
         }
     }
 

@@ -2,7 +2,7 @@
 // (K11). A mount can refer to millions of files, so each record is one 64-bit hash.
 
 import Base
-package import ClientPure
+import ClientPure
 import ClientSessions
 
 /// Guarded by the lock of the `OpenTable`, so a file has either a record or an `InodeState`.
@@ -66,7 +66,7 @@ extension InodeState {
     var mayHideWrite: Bool { handles.isShared && validity.validatedChange < attributes.changed }
 
     /// How far the kernel's pages can be trusted once all invalidations have finished.
-    package var pageTrust: PageRetention.Trust {
+    var pageTrust: PageRetention.Trust {
         pages.retention.trust == .current && pages.retention.hasPages && mayHideWrite
             ? .unconfirmed(since: validity.validatedChange) : pages.retention.trust
     }

@@ -6,7 +6,7 @@ import ClientPure
 import Platform
 
 /// Applies the `ReadAheadBudget` to the open files and to the block cache.
-package final class ReadAheadMemory: Sendable {
+final class ReadAheadMemory: Sendable {
     private struct Holder { weak var node: OpenInode? }
     private struct State {
         var budget: ReadAheadBudget
@@ -41,13 +41,13 @@ package final class ReadAheadMemory: Sendable {
         guard let share, isChanged else { return share }
         // The reads in progress hold up to another standard window.
         let window = share + 2 * ReadAhead.standard
-        file.node.state.withLock { $0.reads.setWindow(window, of: file.number) }
+        file.node.note { $0.reads.setWindow(window, of: file.number) }
         resizeCache()
         return share
     }
 
     /// Returns the new share of the prefetched files, which now take `outstanding` bytes.
-    package func resizeFileShare(to wanted: UInt64, outstanding: UInt64) -> UInt64 {
+    func resizeFileShare(to wanted: UInt64, outstanding: UInt64) -> UInt64 {
         defer { resizeCache() }
         let now = BootClock.now()
         return state.withLock { state in
@@ -67,7 +67,7 @@ package final class ReadAheadMemory: Sendable {
             state.budget.release(file.number)
             state.holders[file.number] = nil
         }
-        file.node.state.withLock { $0.reads.setWindow(nil, of: file.number) }
+        file.node.note { $0.reads.setWindow(nil, of: file.number) }
         resizeCache()
     }
 
@@ -77,7 +77,7 @@ package final class ReadAheadMemory: Sendable {
             state.budget.expire(at: now).map { ($0, state.holders.removeValue(forKey: $0)) }
         }
         guard !idle.isEmpty else { return }
-        for (stream, holder) in idle { holder?.node?.state.update { $0.reads.discard(stream) } }
+        for (stream, holder) in idle { holder?.node?.change { $0.reads.discard(stream) } }
         resizeCache()
     }
 

@@ -23,8 +23,7 @@ struct ReadSender: Sendable {
         let frame = pages.map { PageRequest(read: request, pages: $0).frame() } ?? request.frame()
         let received = Monitor<[Frame]>([])
         pool.start(
-            frame, to: replica, for: .reading, timeouts,
-            isMeasured: request.count > 0,
+            frame, to: replica, for: .reading, timeouts, isMeasured: request.count > 0,
             isUrgent: isUrgent
         ) { [routes] result in
             switch result {

@@ -61,7 +61,7 @@ struct Fetch {
 }
 
 /// The fetches of one file.
-package struct ReadState {
+struct ReadState {
     /// Unconsumed replies are evicted if there are more than this many, and they also exceed
     /// `keptBytes` plus the windows of the file's extended streams.
     private static let keptFetches = 64
@@ -202,7 +202,7 @@ package struct ReadState {
         }
     }
 
-    package mutating func poisonAll() {
+    mutating func poisonAll() {
         replicas.invalidate()
         for index in fetches.indices { fetches[index].poisoned = .max }
     }

@@ -1,19 +1,17 @@
 // Synchronous requests to chunk servers.
 
-package import Base
-package import ClientPure
-package import ClientSessions
+import Base
+import ClientPure
+import ClientSessions
 import Platform
-package import Wire
+import Wire
 
-package struct ReplicaCall {
+struct ReplicaCall {
     let frame: Frame
     let location: DiskLocation
     let isMeasured: Bool
 
-    package init(
-        _ frame: Frame, to location: DiskLocation, isMeasured: Bool = true
-    ) {
+    init(_ frame: Frame, to location: DiskLocation, isMeasured: Bool = true) {
         (self.frame, self.location, self.isMeasured) = (frame, location, isMeasured)
     }
 }
@@ -40,7 +38,7 @@ extension ConnectionPool {
     }
 
     /// Like `call`, for requests that a `WriteReply` answers. A failed call yields nil.
-    package func write(
+    func write(
         _ calls: [ReplicaCall],
         _ timeouts: RequestTimeouts = .init(
             silence: Limits.requestTimeout, reply: Limits.requestTimeout),

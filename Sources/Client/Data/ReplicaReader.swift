@@ -3,61 +3,22 @@
 // Invariant: `readFromAnyReplica` fails only if all replicas of the block are damaged (C17), or
 // if its deadline ends.
 
-package import Base
+import Base
 import Blocks
-package import ClientPure
-package import ClientSessions
+import ClientPure
+import ClientSessions
 import Logging
 import Platform
 import Wire
 
-/// The result of reading one replica of a block.
-package enum CopyContent: Hashable, Sendable {
-    /// Intact, with the checksum of its content up to the end of the file.
-    case sound(Checksum)
-    /// A checksum is wrong, on disk or in transit.
-    case damaged
-    /// The server did not reply, or cannot serve the block now.
-    case unavailable
-}
-
-package struct BlockCopies: Hashable, Sendable {
-    package struct Copy: Hashable, Sendable {
-        package var disk: DiskID
-        package var content: CopyContent
-    }
-    /// The offset of the block in the file.
-    package var offset: UInt64
-    package var set: SetID
-    package var copies: [Copy]
-    /// The bytes of the block, if any replica returned them.
-    package var length = 0
-    /// The copies are a data shard and its parity shards, and `set` is their group.
-    package var isCoded = false
-    /// The block is coded, and can be neither read nor decoded.
-    package var isLost = false
-
-    /// Whether all replicas are intact and identical (C18).
-    package var areAlike: Bool {
-        guard let first = copies.first, case .sound = first.content else { return false }
-        return copies.allSatisfy { $0.content == first.content }
-    }
-}
-
 /// Reads from individual replicas and verifies their checksums.
-package struct ReplicaReader: Sendable {
-    /// The time that the leader gets to name the replicas of a set.
-    static let routeTimeout = Interval.seconds(1)
-    /// A block of zeros compresses to fewer bytes than this.
-    private static let storedZeros: UInt32 = 1_024
+struct ReplicaReader: Sendable {
     /// The number of attempts for a block whose replicas differ or are unavailable.
     private static let tries = 10
 
     let source: BlockSource
     let files: FileMetadata
     let layers: Layers
-    let routes: SetRoutes
-    let waits: WaitLog
     private let silent = SilentDisks()
 
     /// Returns the content of a block up to the end of the file, or nil if the file has changed and
@@ -96,47 +57,28 @@ package struct ReplicaReader: Sendable {
                 return nil
             case .fenced, .unavailable: break
             }
-            let before = route(to: block, at: place, node)
-            noteWait(for: place, since: since)
-            routes.refresh(
-                place.stripe?.columns ?? [place.set], within: Self.routeTimeout, deadline)
-            guard before == route(to: block, at: place, node) else { continue }
+            let read = node.read(of: block, at: place)
+            let before = source.route(of: read)
+            source.relocate(read, waitingSince: since, deadline)
+            guard before == source.route(of: node.read(of: block, at: place)) else { continue }
             // The set of a merged layer may no longer exist. This comes last, because a new chain
             // outdates the record number that lets a backup answer.
-            if place.bounds != nil { node.state.withLock { $0.forgetChain(of: block.chunk) } }
+            if place.bounds != nil { node.note { $0.forgetChain(of: block.chunk) } }
             guard let pause = retry.next(now: BootClock.now()) else { throw .timedOut }
             try deadline.pause(pause.jittered)
         }
-    }
-
-    private func noteWait(for place: BlockPlace, since: Instant) {
-        let isCoded = place.stripe != nil
-        let disks = (place.stripe?.columns ?? [place.set]).compactMap(routes.view)
-            .flatMap(\.locations).filter { !isCoded || !routes.isHealthy($0) }
-        guard !disks.isEmpty else { return }
-        waits.note(
-            "a read from \(isCoded ? "group" : "set") \(place.set)", since: since,
-            for: disks.map(\.address.logText).joined(separator: ", "),
-            isCoded ? "too few shards are available" : "no replica can answer")
-    }
-
-    private func route(to block: FileBlock, at place: BlockPlace, _ node: OpenInode)
-        -> (view: SetView?, mayUseBackups: Bool)
-    {
-        let read = node.state.withLock { $0.read(of: block, count: 1, at: place) }
-        return (routes.view(of: place.set), source.mayUseBackups(for: read))
     }
 
     private func content(
         of block: FileBlock, at place: BlockPlace, _ node: OpenInode,
         from replica: DiskLocation? = nil, _ deadline: Deadline
     ) throws(FileError) -> BlockAnswer<[UInt8]> {
-        let size = node.state.withLock { $0.size }
+        let size = node.size
         var isMissing = false
         let answer = try ask(block, count: 1, at: place, node, from: replica, deadline) { replies in
             let pieces = replies.flatMap(\.pieces)
             isMissing = pieces.isEmpty
-            node.state.withLock { $0.validity.noteReply(pieces, of: 1) }
+            node.note { $0.validity.noteReply(pieces, of: 1) }
             return assemble(place.clip(pieces), block, size: size, of: node)
         }
         guard isMissing, place.isChained else { return answer }
@@ -147,7 +89,7 @@ package struct ReplicaReader: Sendable {
     /// A layer lacks a block that it should have, or refuses the request for it.
     func forgetChain(at place: BlockPlace, _ block: FileBlock, of node: OpenInode) {
         layers.forgetMap(of: place.chunk)
-        node.state.withLock { $0.forgetChain(of: block.chunk) }
+        node.note { $0.forgetChain(of: block.chunk) }
     }
 
     /// Like `BlockSource.read`. The file also records how current the replica is.
@@ -155,10 +97,10 @@ package struct ReplicaReader: Sendable {
         _ block: FileBlock, count: Int, at place: BlockPlace, _ node: OpenInode,
         from replica: DiskLocation? = nil, _ deadline: Deadline, decode: ([ReadReply]) -> Content?
     ) throws(FileError) -> BlockAnswer<Content> {
-        let read = node.state.withLock { $0.read(of: block, count: count, at: place) }
+        let read = node.read(of: block, count: count, at: place)
         return try source.read([read], from: replica, in: node.session, deadline) { _, replies in
             let (content, number) = (decode(replies), replies[replies.count - 1].number)
-            node.state.withLock { $0.reads.replicas.observe(place.set, number: number) }
+            node.note { $0.reads.replicas.observe(place.set, number: number) }
             return content
         }[0]
     }
@@ -196,14 +138,14 @@ package struct ReplicaReader: Sendable {
     }
 
     /// Returns the stored size of each block of a chunk, or nil if the chunk is not allocated.
-    package func stored(
+    func stored(
         _ chunk: UInt32, of node: OpenInode, _ deadline: Deadline
     ) throws(FileError) -> [UInt32]? {
         let first = FileBlock(chunk: chunk, block: 0)
         // A concurrent change also yields nil, which must not be taken for a hole.
         while true {
             let top = try files.locate(chunk, of: node, deadline)
-            if node.state.withLock({ $0.map.isLayered }) {
+            if node.inspect({ $0.map.isLayered }) {
                 let chain = try layers.chain(of: node.inode, index: chunk, deadline)
                 if chain.layers.isEmpty { return nil }
                 let surveyed = try layers.survey(chain, of: node.inode, index: chunk, deadline)
@@ -223,24 +165,15 @@ package struct ReplicaReader: Sendable {
                 try files.learnLayout(of: node, first: chunk, count: 1, deadline)
             }
             // The map of one layer is not that of a file that has become layered.
-            let isCurrent = node.state.withLock {
+            let isCurrent = node.inspect {
                 !$0.map.isLayered && $0.map.place(of: chunk) == .at(place)
             }
             if isCurrent { return found }
         }
     }
 
-    /// Whether a block with this stored size contains only zeros.
-    package func isHole(
-        _ block: FileBlock, stored: UInt32, of node: OpenInode, _ deadline: Deadline
-    ) throws(FileError) -> Bool {
-        guard stored > 0 else { return true }
-        guard stored < Self.storedZeros else { return false }
-        return try readFromAnyReplica(block, of: node, deadline)?.allSatisfy { $0 == 0 } ?? false
-    }
-
     /// Reads every replica of a block. Returns nil for a hole.
-    package func copies(
+    func copies(
         of block: FileBlock, of node: OpenInode, _ deadline: Deadline
     ) throws(FileError) -> BlockCopies? {
         let found = try compare(block, of: node, deadline)
@@ -257,67 +190,17 @@ package struct ReplicaReader: Sendable {
             guard case .at(let place) = try files.source(of: block, in: node, deadline) else {
                 return nil
             }
-            if place.stripe != nil {
-                last = try shards(of: block, at: place, node, deadline) ?? last
-                let awaited = last.map(silent.omit)?.copies.contains { $0.content == .unavailable }
-                if awaited == false { return last }
-                continue
+            let answer = try source.compare(
+                node.read(of: block, at: place), at: block.offset, without: silent,
+                isRepeated: attempt > 0, in: node.session, deadline
+            ) { (replica) throws(FileError) in
+                try content(of: block, at: place, node, from: replica, deadline)
             }
-            // Backups refuse a request without a current record number (C13).
-            let known = route(to: block, at: place, node)
-            if attempt > 0 || known.view == nil || !known.mayUseBackups {
-                try routes.refresh([place.set], deadline)
-            }
-            guard let view = routes.view(of: place.set) else { continue }
-            var found = BlockCopies(
-                offset: UInt64(block.rawValue) * UInt64(Limits.block), set: place.set, copies: [])
-            for location in view.locations {
-                let answer =
-                    silent.isSkipped(location, routes)
-                    ? .unavailable
-                    : try content(of: block, at: place, node, from: location, deadline)
-                if case .content(let bytes) = answer { found.length = bytes.count }
-                let content: CopyContent =
-                    switch answer {
-                    case .content(let bytes): .sound(Checksum(of: bytes))
-                    case .damaged: .damaged
-                    case .outdated, .fenced, .unavailable: .unavailable
-                    }
-                found.copies.append(BlockCopies.Copy(disk: location.disk, content: content))
-            }
-            let present = silent.omit(from: found)
-            if present.areAlike || present.copies.isEmpty { return found }
-            // Damage is reported at once, because a repair could hide it from the next attempt.
-            if found.copies.contains(where: { $0.content == .damaged }) { return found }
-            last = found
+            if case .outdated = answer { forgetChain(at: place, block, of: node) }
+            guard case .content(let (copies, isFinal)) = answer else { continue }
+            if isFinal { return copies }
+            last = copies
         }
         return last
-    }
-
-    /// Compares a block of a stripe, and the parity that covers it, with the manifest. Returns nil
-    /// if the stripe has moved.
-    private func shards(
-        of block: FileBlock, at place: BlockPlace, _ node: OpenInode, _ deadline: Deadline
-    ) throws(FileError) -> BlockCopies? {
-        let read = node.state.withLock { $0.read(of: block, count: 1, at: place) }
-        let answer = try content(of: block, at: place, node, deadline)
-        let checked = try source.stripes.check(read, without: silent, in: node.session, deadline)
-        guard let shards = checked else {
-            forgetChain(at: place, block, of: node)
-            return nil
-        }
-        var found = BlockCopies(offset: block.offset, set: place.set, copies: [])
-        var sound = CopyContent.sound(Checksum(of: []))
-        if case .content(let bytes) = answer {
-            (found.length, sound) = (bytes.count, .sound(Checksum(of: bytes)))
-        }
-        if case .damaged = answer { found.isLost = true }
-        found.copies = shards.map { disk, fault in
-            BlockCopies.Copy(
-                disk: disk,
-                content: fault.map { $0 == .unavailable ? .unavailable : .damaged } ?? sound)
-        }
-        found.isCoded = true
-        return found
     }
 }

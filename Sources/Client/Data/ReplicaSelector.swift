@@ -15,7 +15,7 @@ struct ReplicaSelector: Sendable {
     func replica(of view: SetView, for node: OpenInode) -> (DiskLocation, RecordNumber?)? {
         let now = BootClock.now()
         let set = view.configuration.set
-        if let backup = node.state.withLock({ $0.reads.replicas.backup(of: set, at: now) }),
+        if let backup = node.inspect({ $0.reads.replicas.backup(of: set, at: now) }),
             let location = view.locations.first(where: { $0.disk == backup.disk }),
             routes.isHealthy(location)
         {
@@ -34,7 +34,7 @@ struct ReplicaSelector: Sendable {
             let primary = SetRoutes.primary(of: view)
         else { return }
         let (set, now) = (fetch.place.set, BootClock.now())
-        let (isDue, session, size) = node.state.withLock {
+        let (isDue, session, size) = node.inspect {
             ($0.reads.replicas.isDue(set, at: now), $0.session, $0.size)
         }
         // The two queries cost more than the read of a small file, unless its disk is degraded.
@@ -52,11 +52,11 @@ struct ReplicaSelector: Sendable {
         let chosen = ReplicaChoice.index(session: session.id, set: set, count: usable.count)
         // The query covers only the last block, which keeps its reply short.
         let last = FileBlock(chunk: fetch.first.chunk, block: UInt16(Limits.blocksPerChunk - 1))
-        let read = node.state.withLock { $0.read(of: last, count: 0, at: fetch.place) }
+        let read = node.read(of: last, count: 0, at: fetch.place)
         guard usable[chosen] != primary, let query = source.request(for: read, in: session) else {
             return
         }
-        let attempt = node.state.withLock { state -> UInt64? in
+        let attempt = node.note { state -> UInt64? in
             // The primary's record number would not cover a write in flight.
             guard state.buffer.isClean, state.reads.replicas.isDue(set, at: now) != false else {
                 return nil
@@ -68,12 +68,8 @@ struct ReplicaSelector: Sendable {
         source.confirm(backup, against: primary, query) { number in
             let result = number.map { (disk: backup.disk, number: $0) }
             let now = BootClock.now()
-            node.state.update {
-                $0.reads.replicas.finish(attempt, of: set, backup: result, at: now)
-            }
+            node.change { $0.reads.replicas.finish(attempt, of: set, backup: result, at: now) }
         }
-        node.state.wait(atMost: ReplicaChoice.busyLatency) {
-            $0.reads.replicas.isUndecided(set) ? nil : ()
-        }
+        node.wait(atMost: ReplicaChoice.busyLatency) { !$0.reads.replicas.isUndecided(set) }
     }
 }

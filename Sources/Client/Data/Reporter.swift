@@ -42,6 +42,8 @@ package final class Reporter: Sendable {
         self.isMount = isMount
     }
 
+    package var reachesAllServers: Bool { data.pool.reachability.unreachable.isEmpty }
+
     /// Requests a reservation, because a file is being written.
     package func demandSpace() {
         let now = BootClock.now()
@@ -71,13 +73,13 @@ package final class Reporter: Sendable {
             return false
         }
         if reservation.excludedDisks.isEmpty { return true }
-        return node.state.withLock { $0.size } <= Limits.chunk
+        return node.size <= Limits.chunk
             && avoids(reservation.excludedDisks, 0, of: node)
     }
 
     /// Whether a chunk is known to have no replica on these disks.
     private func avoids(_ disks: Set<DiskID>, _ index: UInt32, of node: OpenInode) -> Bool {
-        guard case .at(let chunk) = node.state.withLock({ $0.map.place(of: index) }),
+        guard case .at(let chunk) = node.inspect({ $0.map.place(of: index) }),
             let view = data.routes.view(of: chunk.set)
         else { return false }
         return disks.isDisjoint(with: view.configuration.members)
@@ -93,9 +95,7 @@ package final class Reporter: Sendable {
             var report = makeReport()
             let now = BootClock.now()
             if let session = metadata.masters.liveSession {
-                if isMount, session.isUpgraded {
-                    report.writesBack = metadata.writesBack
-                }
+                if isMount, session.isUpgraded { report.writesBack = metadata.writesBack }
                 let isDue =
                     report != last || session.id != lastSession
                     || now - refreshedAt >= Self.idleInterval

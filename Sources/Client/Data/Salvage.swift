@@ -101,7 +101,7 @@ package final class Salvage: Sendable {
         state.withLock { $0.lost[writes.after.inode, default: ([], nil)].buffered = writes }
     }
     /// The program has removed the file.
-    package func dismiss(_ inode: InodeID) {
+    func dismiss(_ inode: InodeID) {
         state.withLock { state in
             state.lost[inode] = nil
             guard !state.journaled.isEmpty else { return }

@@ -3,10 +3,9 @@
 import Base
 import ClientSessions
 import Platform
-import Synchronization
 
 /// Bounds the bytes that are written but not settled (S10).
-package final class WriteBudget: Sendable {
+final class WriteBudget: Sendable {
     /// A file with fewer buffered bytes may write even if the budget is exhausted. Once all files
     /// together exceed the budget by `overdraft`, that minimum is only one block.
     private static let fileMinimum = 1 << 20
@@ -27,10 +26,6 @@ package final class WriteBudget: Sendable {
     let bound: Int
     private let client: UInt64
     private let state: Monitor<State>
-    private let hasFailed = Atomic<Bool>(false)
-    /// Whether any write has been lost.
-    package var hasLosses: Bool { hasFailed.load(ordering: .relaxed) }
-    package func noteLoss() { hasFailed.store(true, ordering: .relaxed) }
 
     init(_ pool: Pool, client: UInt64) {
         (bound, state, self.client) = (pool.bound, pool.state, client)
@@ -38,7 +33,7 @@ package final class WriteBudget: Sendable {
     }
 
     /// Returns this client's bytes to the pool, including those of writes that get no reply now.
-    package func close() {
+    func close() {
         state.update { $0.used -= $0.files.removeValue(forKey: client)?.values.reduce(0, +) ?? 0 }
     }
 

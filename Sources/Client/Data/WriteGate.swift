@@ -6,15 +6,15 @@
 //     therefore never waits for a call that is waiting for the lease.
 //  2. A call leaves the gate before it waits for other files, which can be in any volume (V32).
 
-package import Base
+import Base
 import ClientMetadata
 import ClientPure
-package import ClientSessions
+import ClientSessions
 import Platform
 
-package final class WriteGate: Sendable {
+final class WriteGate: Sendable {
     /// How far a call can extend a file.
-    package enum Growth {
+    enum Growth {
         case upTo(UInt64)
         case by(UInt64)
 
@@ -30,12 +30,12 @@ package final class WriteGate: Sendable {
         }
     }
     /// A call's exclusive right to write or truncate a file, until `end`.
-    package struct Turn {
+    struct Turn {
         fileprivate let node: OpenInode
         fileprivate let pass: WritePass
         fileprivate let size: UInt64
 
-        package var precedesDrain: Bool { pass.precedesDrain }
+        var precedesDrain: Bool { pass.precedesDrain }
     }
 
     private let metadata: MetadataClient
@@ -50,12 +50,12 @@ package final class WriteGate: Sendable {
     /// Passes the gate and calls `beginWrite`. A truncation needs no thaw, because the masters
     /// perform it if one is due. If the call `writes` data, a thaw also allocates the chunk of its
     /// last byte. Errors: quota, readOnly, stale, interrupted, timedOut.
-    package func begin(
+    func begin(
         _ node: OpenInode, _ growth: Growth, thaws: Bool = true, writes: Bool = false,
         _ deadline: Deadline
     ) throws(FileError) -> Turn {
         while true {
-            let (label, known) = node.state.withLock { ($0.label, $0.size) }
+            let (label, known) = node.inspect { ($0.label, $0.size) }
             guard let pass = try enter(label, of: node, growth.bytes(from: known), deadline) else {
                 continue
             }
@@ -69,7 +69,7 @@ package final class WriteGate: Sendable {
                 grants.leave(pass, unused: pass.bytes)
                 throw error
             }
-            let size = pass.volume == .none ? known : node.state.withLock { $0.size }
+            let size = pass.volume == .none ? known : node.size
             let turn = Turn(node: node, pass: pass, size: size)
             if pass.volume == .none || growth.bytes(from: size) <= pass.bytes { return turn }
             // The file was truncated meanwhile.
@@ -79,7 +79,7 @@ package final class WriteGate: Sendable {
 
     /// Like `begin`, for a call that may have to wait for other files. `prepare` runs in each turn,
     /// and returns whether it must. `wait` then runs once, between two turns.
-    package func beginOrdered(
+    func beginOrdered(
         _ node: OpenInode, _ growth: Growth, thaws: Bool = true, writes: Bool = false,
         _ deadline: Deadline, prepare: () throws(FileError) -> Bool,
         wait: () throws(FileError) -> Void
@@ -100,16 +100,16 @@ package final class WriteGate: Sendable {
         }
     }
 
-    package func end(_ turn: Turn) {
+    func end(_ turn: Turn) {
         let (pass, before) = (turn.pass, turn.size)
-        let size = pass.volume == .none ? before : turn.node.state.withLock { $0.size }
+        let size = pass.volume == .none ? before : turn.node.size
         turn.node.endWrite()
         grants.leave(pass, unused: pass.bytes - min(pass.bytes, size - min(size, before)))
     }
 
     /// Runs the truncation of a file that is not open. `file` runs outside the gate, and `body`
     /// receives the size that it has found.
-    package func truncating<Value>(
+    func truncating<Value>(
         to size: UInt64, _ deadline: Deadline, file: () throws(FileError) -> Attributes,
         _ body: (UInt64) throws(FileError) -> Value
     ) throws(FileError) -> Value {
@@ -137,9 +137,9 @@ package final class WriteGate: Sendable {
 
     /// Precedes each request that changes a file's chunks. It has work only after the end of a
     /// session, whose surviving writes need a new lease and may follow a barrier (K14).
-    package func ensureWritable(_ node: OpenInode, _ deadline: Deadline) throws(FileError) {
+    func ensureWritable(_ node: OpenInode, _ deadline: Deadline) throws(FileError) {
         while true {
-            let label = node.state.withLock { $0.label }
+            let label = node.inspect { $0.label }
             if label.volume == .none { return }
             do throws(FileError) {
                 return try thaw(node, for: try grants.hold(label.volume, deadline), deadline)
@@ -173,7 +173,7 @@ package final class WriteGate: Sendable {
         let file = try metadata.ask(.attributes(node.inode), deadline)
         let volume = isRemoved && file.volume == old.volume ? .none : file.volume
         let layout = try metadata.ask(.layout(node.inode, first: 0, count: 1), deadline)
-        node.state.update {
+        node.change {
             guard $0.label == old else { return }
             $0.relabel(VolumeLabel(volume: volume, epoch: epoch), file, layout)
         }
@@ -184,13 +184,13 @@ package final class WriteGate: Sendable {
         _ node: OpenInode, for barrier: BarrierNumber, allocating chunk: UInt32? = nil,
         _ deadline: Deadline
     ) throws(FileError) {
-        let (stamp, session) = node.state.withLock { ($0.stamp, $0.session) }
+        let (stamp, session) = node.inspect { ($0.stamp, $0.session) }
         guard stamp < barrier else { return }
         func request() throws(FileError) -> (Attributes, Layout)? {
             if let chunk,
                 let new = try layers.addOverlay(to: node.inode, index: chunk, session, deadline)
             {
-                node.state.update {
+                node.change {
                     $0.adoptThaw(new.attributes, new.layout)
                     $0.learn(unsurveyed: new.chain, of: chunk)
                 }
@@ -198,7 +198,7 @@ package final class WriteGate: Sendable {
             }
             let outcome = try metadata.change(.volume(.thaw(node.inode)), in: session, deadline)
             guard case .opened(let attributes, let layout) = outcome else { throw .io }
-            node.state.update { $0.adoptThaw(attributes, layout) }
+            node.change { $0.adoptThaw(attributes, layout) }
             return (attributes, layout)
         }
         // After the end of the session, nothing is sent before the file passes `ensureWritable`.

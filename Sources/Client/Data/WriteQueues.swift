@@ -46,7 +46,7 @@ struct WriteJob: Sendable {
     var fill: OverlayWrite.Fill?
 }
 
-package final class WriteQueues: Sendable {
+final class WriteQueues: Sendable {
     private struct Key: Hashable, Sendable {
         let session: SessionID
         let set: SetID
@@ -376,7 +376,7 @@ package final class WriteQueues: Sendable {
     }
 
     /// Resends requests when they are due, until `close`. Runs on its own thread.
-    package func runRetries() {
+    func runRetries() {
         enum Step {
             case closed, recheck
             case due([Request])
@@ -471,7 +471,7 @@ package final class WriteQueues: Sendable {
     }
 
     /// Ends `runRetries`; what waits is dropped.
-    package func close() {
+    func close() {
         ending.cancel()
         defer { fillThread.close() }
         state.update { state in

@@ -1,23 +1,23 @@
 // The state of the writes to one open file, apart from the bytes in its `WriteBuffer`.
 
-package import Base
+import Base
 import Blocks
 import ClientPure
-package import ClientSessions
+import ClientSessions
 
-package struct WriteState {
+struct WriteState {
     private(set) var probe = CompressionProbe()
     private(set) var tail = FileTail()
     /// When the file was last known to have no stale data beyond its end (K21).
-    package private(set) var tailCheckedAt: Instant?
+    private(set) var tailCheckedAt: Instant?
     /// Existing content was replaced by zeros.
     private var isPunched = false
     /// The mtime was set explicitly after the last write.
-    package private(set) var isDated = false
+    private(set) var isDated = false
     /// The lowest offset at which an unsettled write has replaced earlier content.
     private var firstOverwrite: UInt64?
     /// An open of this client has created the file, and no `close` or sync has followed (K46).
-    package var isNew = false
+    var isNew = false
     /// This client emptied the file. The new content is sent as soon as its last writer closes, so
     /// that a crash is unlikely to lose both the old and the new content.
     private(set) var isEmptied = false
@@ -29,7 +29,7 @@ package struct WriteState {
     /// The number of errors that some handle has reported. A new handle reports the rest (K6).
     private(set) var reportedFailures: UInt64 = 0
     /// A call is writing or truncating.
-    package private(set) var isWriting = false
+    private(set) var isWriting = false
     /// A call is committing the size and mtime.
     private var isExtending = false
     /// The file is in the `FlushList`.
@@ -40,14 +40,6 @@ package struct WriteState {
     var finishedCommits: Int? { isExtending ? nil : commits }
     var isSparse: Bool { tail.isSparse || isPunched }
 
-    /// Whether the replica set can recover the file's end, and the mtime is that of the last write.
-    func hasPlainEnd(size: UInt64, known: UInt64) -> Bool {
-        !isDated && tail.isPlain(to: size, known: known)
-    }
-    /// The size, if the replica set can recover it, and the mtime was set after the last write.
-    func datedEnd(size: UInt64, known: UInt64) -> UInt64? {
-        isDated && size > known && tail.isPlain(to: size, known: known) ? size : nil
-    }
     /// Whether an unsettled write replaces content that the masters count as part of the file.
     func overwrites(known size: UInt64) -> Bool { firstOverwrite ?? .max < size }
     /// Whether this client's last commit accounts for new attributes of a file that had `size`.
@@ -60,7 +52,7 @@ package struct WriteState {
         tail.note(range, known: size)
     }
     /// Precedes a write at `offset`. `isClean` means that all earlier writes are settled.
-    package mutating func noteStart(at offset: UInt64, size: UInt64, isClean: Bool) {
+    mutating func noteStart(at offset: UInt64, size: UInt64, isClean: Bool) {
         if isClean { firstOverwrite = nil }
         if offset < size { firstOverwrite = min(offset, firstOverwrite ?? offset) }
     }
@@ -68,10 +60,10 @@ package struct WriteState {
     mutating func noteCommit(_ end: FileEnd) { (lastEnd, commits) = (end, commits + 1) }
     mutating func noteTruncation() { tail = FileTail() }
     mutating func noteLoss() { (tail, tailCheckedAt) = (FileTail(), nil) }
-    package mutating func noteTailChecked(at time: Instant) { tailCheckedAt = time }
-    package mutating func notePunch() { isPunched = true }
-    package mutating func noteEmptied() { isEmptied = true }
-    package mutating func noteTime(isExplicit: Bool) { isDated = isExplicit }
+    mutating func noteTailChecked(at time: Instant) { tailCheckedAt = time }
+    mutating func notePunch() { isPunched = true }
+    mutating func noteEmptied() { isEmptied = true }
+    mutating func noteTime(isExplicit: Bool) { isDated = isExplicit }
     mutating func noteReplaced(_ time: Timestamp) { replacedTime = time }
     mutating func noteReported(_ failures: UInt64) { reportedFailures = failures }
 
@@ -86,26 +78,26 @@ package struct WriteState {
 }
 
 /// The references to one open file.
-package struct HandleCounts {
+struct HandleCounts {
     /// Handles, and calls that use the file without one.
-    package private(set) var users = 0
+    private(set) var users = 0
     /// Handles that may write.
-    package private(set) var writers = 0
+    private(set) var writers = 0
     /// Handles through which the kernel can map the file and dirty its pages.
-    package private(set) var mappers = 0
+    private(set) var mappers = 0
     /// Opens that the leader counts.
-    package private(set) var opens = 0
+    private(set) var opens = 0
     /// The file has been open outside a delegation, where other clients can change it.
-    package private(set) var isShared = false
+    private(set) var isShared = false
 
     mutating func retain() { users += 1 }
     mutating func release() { users -= 1 }
     /// Counts a handle in or out, if it may write.
-    package mutating func countWriter(_ options: OpenOptions, by delta: Int) {
+    mutating func countWriter(_ options: OpenOptions, by delta: Int) {
         if options.write { writers += delta }
         if options.write, options.read { mappers += delta }
     }
-    package mutating func countOpen() { (opens, isShared) = (opens + 1, true) }
+    mutating func countOpen() { (opens, isShared) = (opens + 1, true) }
     /// Returns the number of opens, and resets it.
     @discardableResult mutating func takeOpens() -> Int { exchange(&opens, with: 0) }
 }

@@ -29,9 +29,6 @@ final class StoredSizes: Sendable {
 }
 
 extension FileSystem {
-    /// The number of chunks examined for one file (64 GiB). The rest counts as fully stored.
-    private static let countedChunks = 1_024
-
     /// The deadline for counting one file.
     private static let countingTime = Interval.seconds(1)
 
@@ -54,17 +51,9 @@ extension FileSystem {
         let (open, _) = try self.open(file.inode, options: OpenOptions(read: true), cancellation)
         defer { release(open) }
         let deadline = Deadline(at: BootClock.now() + Self.countingTime, cancellation: cancellation)
-        let unsent = open.node.state.withLock { $0.buffer.bytes - $0.buffer.unsettledBytes }
-        var bytes = UInt64(unsent)
-        let chunk = UInt64(Limits.chunk)
-        let count = (file.size + chunk - 1) / chunk
-        for index in 0..<min(count, UInt64(Self.countedChunks)) {
-            let stored = try data.replicas.stored(UInt32(index), of: open.node, deadline)
-            bytes += stored?.reduce(0) { $0 + UInt64($1) } ?? 0
-        }
-        bytes += file.size - min(file.size, UInt64(Self.countedChunks) * chunk)
-        if unsent == 0 { storedSizes.note(min(bytes, file.size), of: file) }
-        return min(bytes, file.size)
+        let (bytes, isFinal) = try data.reader.storedBytes(of: open.node, size: file.size, deadline)
+        if isFinal { storedSizes.note(bytes, of: file) }
+        return bytes
     }
 
     /// Returns the offset of the next data or hole, at or after `offset`. The end of the file
@@ -74,29 +63,14 @@ extension FileSystem {
     ) throws(FileError) -> UInt64 {
         let deadline = deadline(cancellation)
         try data.files.validate(file.node, deadline)
-        let shown = file.node.state.withLock { $0.shown }
+        let shown = file.node.attributes
         guard offset < shown.size else { throw .noSuchOffset }
         guard shown.flags.contains(.sparse) else { return toHole ? shown.size : offset }
         // The chunk servers answer, so they must have all writes.
-        if !file.node.state.withLock({ $0.buffer.isClean }) {
-            try data.flusher.settle(file.node, deadline)
-        }
-        let chunk = UInt64(Limits.chunk)
-        var position = offset
-        while position < shown.size {
-            let index = UInt32(position / chunk)
-            let found = try data.replicas.stored(index, of: file.node, deadline)
-            let end = min(shown.size, (UInt64(index) + 1) * chunk)
-            while position < end {
-                let block = FileBlock(at: position)
-                let stored = found?[Int(block.blockInChunk)] ?? 0
-                let isHole = try data.replicas.isHole(
-                    block, stored: stored, of: file.node, deadline)
-                if isHole == toHole { return position }
-                position = found == nil ? end : block.next.offset
-            }
-        }
-        guard toHole else { throw .noSuchOffset }
-        return shown.size
+        if file.node.hasUnsettledWrites { try data.flusher.settle(file.node, deadline) }
+        let found = try data.reader.seek(
+            in: file.node, offset..<shown.size, toHole: toHole, deadline)
+        guard found != nil || toHole else { throw .noSuchOffset }
+        return found ?? shown.size
     }
 }

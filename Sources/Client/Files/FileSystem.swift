@@ -27,6 +27,8 @@ package final class FileSystem: Sendable {
 
     package let metadata: MetadataClient
     package let data: DataPath
+    package let references: InodeReferences
+    package let invalidations = InvalidationQueue()
     let namespace: Namespace
     let recalls: Recalls
     package let locks: FileLocks
@@ -47,7 +49,6 @@ package final class FileSystem: Sendable {
     package var masters: MasterSession { metadata.masters }
     package var grants: Grants { metadata.grants }
     package var table: OpenTable { data.table }
-    package var references: InodeReferences { data.references }
 
     /// Creates a client. It has no connection until `connect`.
     package convenience init(target: CellTarget, options: ClientOptions) {
@@ -75,9 +76,12 @@ package final class FileSystem: Sendable {
             ?? ClientMemory(
                 cacheBytes: options.cacheBytes, writeBufferBytes: options.writeBufferBytes)
         metadata = MetadataClient(masters: masters, hasJournal: options.usesJournal)
-        data = DataPath(metadata: metadata, connector: connector, memory: memory)
-        namespace = Namespace(metadata, data)
-        recalls = Recalls(metadata, data)
+        references = InodeReferences(recovery: options.recovery)
+        data = DataPath(
+            metadata: metadata, connector: connector, memory: memory, references: references,
+            invalidations: invalidations)
+        namespace = Namespace(metadata, RecalledFiles(data))
+        recalls = Recalls(metadata, RecalledFiles(data))
         locks = FileLocks(recalls)
         editor = FileEditor(metadata, data, namespace, locks, timeout: options.fileDeadline)
         accesses = AccessTimes(options.accessRule)
@@ -118,8 +122,7 @@ package final class FileSystem: Sendable {
     /// Starts the background threads. They retain the client until `close`.
     private func start() {
         guard !isStarted.exchange(true, ordering: .acquiringAndReleasing) else { return }
-        threads.start("write-back") { [self] in data.flusher.run { table.release($0) } }
-        threads.start("write-retry") { [self] in data.queues.runRetries() }
+        data.start(in: threads)
         threads.start("revalidate") { [self] in
             while threads.pause(FileMetadata.revalidationInterval) {
                 revalidator.revalidate()
@@ -150,17 +153,7 @@ package final class FileSystem: Sendable {
     /// Settles all buffered writes, within 30 s, and ends the session and all threads.
     package func close() {
         let deadline = Deadline(timeout ?? Self.closingTime)
-        var isSettled = true
-        if (try? data.flusher.settle(data.flushList.nodes, deadline)) == nil {
-            for node in data.flushList.nodes {
-                do throws(FileError) {
-                    try data.flusher.settle(node, deadline)
-                } catch {
-                    isSettled = false
-                    node.change { $0.buffer.abandon(error) }
-                }
-            }
-        }
+        let isSettled = data.flusher.settleOrAbandonAll(deadline)
         do throws(FileError) {
             try saveLostFiles(deadline)
         } catch {
@@ -175,13 +168,11 @@ package final class FileSystem: Sendable {
             _ = try? metadata.change(
                 .closeSession, in: session, Deadline(Limits.requestTimeout))
         }
-        data.invalidations.close()
-        data.flushList.close()
-        data.queues.close()
-        threads.close()
-        recalls.abandonJournal()
-        data.pool.close()
-        data.budget.close()
+        invalidations.close()
+        data.close {
+            threads.close()
+            recalls.abandonJournal()
+        }
         masters.close()
     }
 
@@ -192,7 +183,7 @@ package final class FileSystem: Sendable {
     /// Describes the changes that were lost after their calls had succeeded; nil if none were.
     package var lossSummary: String? {
         guard let report = data.losses.finalReport else { return nil }
-        let saved = data.salvage.savedCount
+        let saved = data.losses.salvage.savedCount
         guard saved > 0 else { return report }
         return "\(report); \(saved) of them \(saved == 1 ? "is" : "are") saved as NAME.saved-NUMBER"
     }

@@ -25,28 +25,35 @@ extension FileSystem {
             do throws(FileError) {
                 return try namespace.create(creation, forWriting: options.write, deadline) {
                     let made = makeHandle($0, $1, options)
-                    made.0.node.state.withLock {
-                        $0.validity.noteCapability(isAbsent: true)
-                        $0.writes.noteTailChecked(at: $0.validity.validatedAt)
-                        $0.writes.isNew = true
-                    }
+                    made.0.node.noteCreation()
                     return made
                 }
             } catch {
                 guard error == .exists, !exclusive else { throw error }
             }
-            do throws(FileError) {
-                let found = try lookup(parent, name, cancellation)
-                switch found.kind {
-                case .file: return try open(found.inode, options: options, cancellation)
-                case .directory: throw FileError.isDirectory
-                default: throw FileError.exists
-                }
-            } catch {
-                // The file was removed between the two requests.
-                guard error == .notFound || error == .stale else { throw error }
-                try deadline.check()
+            if let found = try openExisting(parent, name, options: options, cancellation) {
+                return found
             }
+            try deadline.check()
+        }
+    }
+
+    /// Opens the file that has kept `create` from using a name, unless `check` refuses it. Returns
+    /// nil if it has been removed again. Errors: exists (not a regular file), isDirectory.
+    package func openExisting(
+        _ parent: InodeID, _ name: [UInt8], options: OpenOptions, _ cancellation: Cancellation?,
+        check: (Attributes) throws(FileError) -> Void = { _ in }
+    ) throws(FileError) -> (OpenFile, Attributes)? {
+        do throws(FileError) {
+            let found = try lookup(parent, name, cancellation)
+            guard found.kind == .file else {
+                throw found.kind == .directory ? .isDirectory : .exists
+            }
+            try check(found)
+            return try open(found.inode, options: options, cancellation)
+        } catch {
+            guard error == .notFound || error == .stale else { throw error }
+            return nil
         }
     }
 
@@ -61,9 +68,7 @@ extension FileSystem {
         }
         do throws(FileError) {
             try admit(file, shown, cancellation)
-            if options.write {
-                try file.node.state.wait(deadline) { $0.pages.prefills > 0 ? nil : () }
-            }
+            if options.write { try file.node.awaitPrefills(deadline) }
             guard options.truncate else { return (file, shown) }
             let emptied = try data.losses.emptying(inode) { () throws(FileError) in
                 shown.size > 0 || !file.isLocal
@@ -86,10 +91,7 @@ extension FileSystem {
         if let key = ownKey, !key.rights(on: shown).contains(options.rights) {
             throw key.isReadOnly && options.write ? .readOnly : .accessDenied
         }
-        // A mount confirms the blocks together with its kernel's pages.
-        if !data.invalidations.isFollowed, data.cache.withLock({ $0.count > 0 }) {
-            revalidator.confirm(file, deadline(cancellation))
-        }
+        if revalidator.mustConfirmBlocks { revalidator.confirm(file, deadline(cancellation)) }
     }
 
     /// Opens a file for a handle of an earlier process, whose permissions were checked then.
@@ -101,7 +103,7 @@ extension FileSystem {
 
     /// Makes a handle survive this process. `request` is the kernel's number of the open.
     package func keep(_ file: OpenFile, isDirect: Bool, request: UInt64) {
-        guard let log = data.recovery else { return }
+        guard let log = recovery else { return }
         file.record(isDirect: isDirect, request: request, in: log)
         file.node.recordSize()
     }
@@ -120,46 +122,16 @@ extension FileSystem {
 
     /// The cached attributes of an open file.
     package func attributes(of file: OpenFile) -> Attributes {
-        accesses.overlaid(file.node.state.withLock { $0.shown })
+        accesses.overlaid(file.node.attributes)
     }
 
     /// Makes the handle for an open. Also returns the file's attributes.
     func makeHandle(_ version: FileVersion, _ counter: OpenCounter, _ options: OpenOptions)
         -> (OpenFile, Attributes)
     {
-        let (attributes, session) = (version.attributes, version.session)
-        let (node, isNew) = table.open(attributes.inode) {
-            let node = prefetcher.node(for: version)
-            if case .nobody(let time) = counter {
-                node.state.withLock { $0.validity.renew(at: time) }
-            }
-            return node
-        }
-        let (shown, isCounted) = node.change { state -> (Attributes, Bool) in
-            // A reader may have its label from a cached directory that predates the volume (V27).
-            if options.write, !state.isWritable, !state.writes.isWriting {
-                let label = VolumeLabel(volume: attributes.volume, epoch: version.epoch)
-                state.relabel(label, attributes, version.layout)
-            }
-            state.handles.countWriter(options, by: 1)
-            guard case .leader(let lacksCapability) = counter else {
-                if !isNew { state.adopt(attributes, own: attributes.size) }
-                return (state.shown, true)
-            }
-            if !isNew { state.adopt(attributes, version.layout, first: 0, count: 1) }
-            // The next read must check whether an own change has hidden another client's write.
-            if state.validity.validatedChange < state.attributes.changed { state.validity.expire() }
-            if lacksCapability, state.attributes == attributes {
-                state.validity.noteCapability(isAbsent: true)
-            }
-            let isCounted = state.session === session
-            if isCounted { state.handles.countOpen() }
-            return (state.shown, isCounted)
-        }
-        if !isCounted { metadata.close(attributes.inode, in: session) }
-        let isLocal = if case .delegation = counter { true } else { false }
-        if isLocal, options.write { reporter.demandSpace() }
-        return (table.makeHandle(node, options, isLocal: isLocal), shown)
+        let (file, shown) = table.open(version, counter, options, make: prefetcher.node)
+        if file.isLocal, options.write { reporter.demandSpace() }
+        return (file, shown)
     }
 
     /// Reads; 0 bytes at the end of the file. With `isDirect` (O_DIRECT), a random read fetches no
@@ -171,8 +143,7 @@ extension FileSystem {
     ) throws(FileError) -> Int {
         guard file.options.read else { throw .badHandle }
         if locks.hasLost(file.id) { throw .io }
-        let isKept =
-            fillsPages && !file.options.write
+        let isKept = fillsPages && !file.options.write
         return try data.reader.read(
             file, at: offset, into: buffer, isDirect: isDirect, isKept: isKept,
             deadline(cancellation))
@@ -182,13 +153,13 @@ extension FileSystem {
     package func refreshSize(of file: OpenFile, ifBelow end: UInt64, _ cancellation: Cancellation)
         throws(FileError)
     {
-        guard file.node.state.withLock({ $0.size < end }) else { return }
+        guard file.node.size < end else { return }
         _ = try attributes(file.inode, cancellation)
     }
 
     /// Records a read of an open file for its atime.
     package func noteAccess(_ file: OpenFile) {
-        noteAccess(file.node.state.withLock { $0.shown })
+        noteAccess(file.node.attributes)
     }
 
     /// Records a read of an inode with these attributes for its atime.
@@ -214,44 +185,16 @@ extension FileSystem {
     /// The last close of a handle, which must not be used afterwards. Write-back continues with its
     /// unsettled data.
     package func release(_ file: OpenFile) {
-        if let log = data.recovery { file.removeRecord(from: log) }
+        if let log = recovery { file.removeRecord(from: log) }
         locks.released(file.id)
         data.reader.windows.close(file)
-        file.node.state.withLock { $0.writes.isNew = false }
-        let isAbandoned = abandonIfNameless(file)
-        if file.options.write { releaseWriter(file) }
-        table.close(file.node)
-        if isAbandoned { references.queueRelease(file.inode) }
+        table.close(file)
         if file.options.write, !file.isLocal { recalls.didCloseWriter(of: file.inode) }
         if file.isLocal,
             namespace.closeDelegated(file.inode, isRetained: references.isRetained(file.inode))
         {
             file.node.discardIfUnused()
         }
-    }
-
-    /// Discards the writes to a nameless file at its last close. A journal or a kernel can refer to
-    /// the file without a handle; they release it themselves.
-    private func abandonIfNameless(_ file: OpenFile) -> Bool {
-        guard !metadata.hasJournal, data.recovery == nil,
-            file.node.state.withLock({ $0.isNameless && $0.handles.users == 1 }),
-            !references.contains(file.inode)
-        else { return false }
-        file.node.change { state in
-            state.markRemoved()
-            state.buffer.abandon(nil)
-        }
-        return true
-    }
-
-    /// The kernel writes mapped pages after the last `close`, and ignores errors of a release.
-    private func releaseWriter(_ file: OpenFile) {
-        let loss = file.node.change { state -> FileError? in
-            state.handles.countWriter(file.options, by: -1)
-            if !state.isRemoved { state.buffer.deferWrites() }
-            return state.handles.writers == 0 ? state.unreportedLoss : nil
-        }
-        if let loss { data.losses.record(file.inode, loss, "writes failed after the last close") }
     }
 
     /// Changes attributes, and the size if one is given, after settling this client's writes.
@@ -273,9 +216,7 @@ extension FileSystem {
     func durably<Value>(
         _ inode: InodeID, _ deadline: Deadline, _ change: () throws(FileError) -> Value
     ) throws(FileError) -> Value {
-        try metadata.durably(
-            deadline, unless: table.node(inode)?.state.withLock { $0.writes.isNew } ?? false, change
-        )
+        try metadata.durably(deadline, unless: table.node(inode)?.awaitsFirstClose ?? false, change)
     }
 
     private func change(
@@ -317,7 +258,6 @@ extension FileSystem {
         return try self.attributes(of: inode, deadline)
     }
 
-    /// After a change of the mtime, all further commits of the buffered writes carry that time.
     private func apply(_ changes: AttributeChanges, to inode: InodeID, _ deadline: Deadline)
         throws(FileError) -> Attributes
     {
@@ -327,16 +267,8 @@ extension FileSystem {
         else { throw .io }
         guard let node = table.node(inode) else { return changed }
         let isDelegated = grants.holds(.delegation, on: inode)
-        return node.state.update { state in
-            // The leader may have missed the open of a reader, and with it another client's write
-            // that this change hides. A reader thus takes its change for another's.
-            state.adopt(changed, own: isDelegated || state.isWritable ? 0 : nil)
-            if changes.modified != nil {
-                state.buffer.date(changed.modified)
-                state.writes.noteTime(isExplicit: true)
-            }
-            return state.shown
-        }
+        return node.applyChange(
+            changed, setsTime: changes.modified != nil, isDelegated: isDelegated)
     }
 
     /// Clears set-uid and set-gid when an unprivileged user writes or truncates a file and the
@@ -346,7 +278,7 @@ extension FileSystem {
         _ inode: InodeID, _ known: Attributes? = nil, _ cancellation: Cancellation? = nil,
         isPrivileged: () -> Bool = { false }, isMember: (UInt32) -> Bool
     ) throws(FileError) -> Bool {
-        guard let file = known ?? table.node(inode)?.state.withLock({ $0.attributes }),
+        guard let file = known ?? table.node(inode)?.attributes,
             file.mode & 0o6000 != 0, !isPrivileged()
         else { return false }
         // Set-gid without group execution is a privilege only for users outside the group.

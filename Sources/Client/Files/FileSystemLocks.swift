@@ -36,14 +36,14 @@ extension FileSystem {
 
     private func mappedDatabase(lockedBy wish: FileLock) -> MappedDatabase? {
         guard !wish.inode.isHistorical else { return nil }
-        return MappedDatabase(lockedBy: wish) { data.names.place(of: wish.inode)?.name }
+        return MappedDatabase(lockedBy: wish) { metadata.names.place(of: wish.inode)?.name }
     }
 
     private func logRefusal(of file: InodeID, _ database: MappedDatabase) {
         guard let omitted = refusalLog.withLock({ $0.admit(now: BootClock.now()) }) else { return }
         clientLog.error(
             """
-            \(data.names.path(of: file)): another mount has this \(database.kind) open, so the \
+            \(metadata.names.path(of: file)): another mount has this \(database.kind) open, so the \
             call fails with EBUSY. Its users share memory, which two hosts cannot do without \
             corrupting it. \(database.remedy)\(omitted)
             """)

@@ -134,7 +134,7 @@ extension FileSystem {
         try checkNew(creation.name, in: creation.parent, deadline)
         return try metadata.durably(deadline) { () throws(FileError) in
             let made = try entry(namespace.change(.create(creation), deadline))
-            data.names.record(made, in: creation.parent, creation.name)
+            metadata.names.record(made, in: creation.parent, creation.name)
             return made
         }
     }
@@ -161,7 +161,7 @@ extension FileSystem {
         let deadline = deadline(cancellation)
         try checkNew(name, in: parent, deadline)
         return try table.keeping(inode) { () throws(FileError) in
-            try settleIfClosed(inode, deadline)
+            try data.flusher.settleIfClosed(inode, deadline)
             // This check must not count as the report, because git tries a rename next.
             let outcome = try namespace.giveName(by: change, deadline) { () throws(FileError) in
                 if data.losses.isUnreported(inode) { throw .io }
@@ -172,14 +172,8 @@ extension FileSystem {
             return try entry(outcome)
         }
     }
-    /// A file's new name must not become durable before the writes that preceded a close (K42).
-    private func settleIfClosed(_ inode: InodeID, _ deadline: Deadline) throws(FileError) {
-        guard let node = table.node(inode), node.state.withLock({ $0.buffer.isDeferred }) else {
-            return
-        }
-        try data.flusher.settle(node, deadline)
-    }
-    /// The same for a name that is about to move. Any closed file may lie below a directory.
+    /// Settles the closed file whose name is about to move (K42). Any of them may lie below a
+    /// directory.
     private func settleClosedFiles(
         at parent: InodeID, _ name: [UInt8], _ deadline: Deadline
     ) throws(FileError) {
@@ -187,7 +181,7 @@ extension FileSystem {
         guard isDelegated, found?.kind != .directory else {
             return try data.flusher.settleClosedFiles(before: nil, deadline)
         }
-        if let found { try settleIfClosed(found.inode, deadline) }
+        if let found { try data.flusher.settleIfClosed(found.inode, deadline) }
     }
     /// Removes a name. Errors: notFound, isDirectory.
     package func unlink(
@@ -220,7 +214,7 @@ extension FileSystem {
         guard let doomed else { return try done(body([])) }
         // A volume keeps the file as a deleted one, with all its content (V11).
         if let volume = victim?.volume, volume != .none, let node = table.node(doomed),
-            !node.state.withLock({ $0.buffer.isClean })
+            node.hasUnsettledWrites
         {
             // Flushing its closed files in one batch saves later removals their own flush.
             try data.flusher.settleClosedFiles(in: volume, deadline)
@@ -236,12 +230,8 @@ extension FileSystem {
         }
         guard isDelegated else { return }
         data.losses.dismiss(doomed)
-        data.salvage.dismiss(doomed)
         guard let node = table.node(doomed) else { return }
-        node.change { state in
-            state.markRemoved()
-            state.buffer.endDeferral()
-        }
+        node.noteRemoval()
         if !isRetained { node.discardIfUnused() }
     }
 
@@ -304,7 +294,7 @@ extension FileSystem {
         )
         if let exchanged { references.rename(exchanged.inode, from: new, to: old) }
         if let moved {
-            data.names.record(moved, in: newParent, newName)
+            metadata.names.record(moved, in: newParent, newName)
             references.rename(moved.inode, from: old, to: new)
         }
         return [moved, exchanged].compactMap(\.self)
@@ -314,7 +304,7 @@ extension FileSystem {
     private func checkLoss(
         of parent: InodeID, _ name: [UInt8], _ cancellation: Cancellation?
     ) throws(FileError) {
-        guard data.budget.hasLosses else { return }
+        guard data.losses.hasAny else { return }
         let moved = try lookup(parent, name, cancellation)
         // A `close` may have returned the error, but the program may have ignored that.
         let ignored = moved.kind == .file ? data.losses.takeRenameError(of: moved.inode) : nil
@@ -379,21 +369,16 @@ extension FileSystem {
     package func capability(
         _ inode: InodeID, _ cancellation: Cancellation? = nil
     ) throws(FileError) -> [UInt8]? {
-        let node = table.node(inode)
-        let (isAbsent, changes) =
-            node?.state.withLock { ($0.validity.lacksCapability, $0.validity.changes) } ?? (
-                false, 0
-            )
-        if isAbsent { return nil }
-        do throws(FileError) {
-            return try extendedAttribute(inode, ExtendedAttribute.capability, cancellation)
-        } catch {
-            guard error == .noAttribute else { throw error }
-            node?.state.withLock {
-                if $0.validity.changes == changes { $0.validity.noteCapability(isAbsent: true) }
+        func query() throws(FileError) -> [UInt8]? {
+            do throws(FileError) {
+                return try extendedAttribute(inode, ExtendedAttribute.capability, cancellation)
+            } catch {
+                guard error == .noAttribute else { throw error }
+                return nil
             }
-            return nil
         }
+        guard let node = table.node(inode) else { return try query() }
+        return try node.capability(query)
     }
     /// Removes the capability from a written file, if the kernel leaves that to the file system.
     package func dropCapability(
@@ -421,7 +406,7 @@ extension FileSystem {
         if value.count > Limits.attributeValue { throw .listTooLong }
         let change = Change.setExtendedAttribute(
             inode, name: name, value: value, flags: flags)
-        defer { table.node(inode)?.state.withLock { $0.validity.noteCapability(isAbsent: false) } }
+        defer { table.node(inode)?.forgetCapability() }
         try make(change, of: inode, deadline(cancellation))
     }
     /// Removes an extended attribute. Errors: noAttribute.

@@ -16,7 +16,7 @@ extension FileSystem {
     /// until it is read, so a client with many open files does not prefetch.
     package func prefetchIfSmall(_ file: OpenFile) {
         guard table.count <= Self.prefetchedFiles else { return }
-        let size = file.node.state.withLock { $0.size }
+        let size = file.node.size
         if size > 0, size <= ReadAhead.smallest { prefetch(file, count: Int(size)) }
     }
 
@@ -26,7 +26,7 @@ extension FileSystem {
     /// Follows an open for reading. If the caller walks a tree, starts to fetch its next files.
     /// `isCached` means that the kernel keeps the pages of this file.
     package func readAhead(after file: OpenFile, isCached: Bool) {
-        guard file.node.state.withLock({ $0.size > 0 }) else { return }
+        guard file.node.size > 0 else { return }
         prefetcher.fetch(prefetcher.predict(after: file.inode, isCached: isCached))
     }
 }

@@ -18,23 +18,23 @@ extension FileSystem {
 
     /// Errors: interrupted, timedOut, accessDenied. The remaining files stay for the next call.
     func saveLostFiles(_ deadline: Deadline) throws(FileError) {
-        guard data.salvage.hasLostFiles else { return }
+        guard data.losses.salvage.hasLostFiles else { return }
         // The journal and the write buffers each have a part of the content.
         try ignoringLoss { () throws(FileError) in
             try metadata.commitJournal(.endedSession, deadline)
         }
-        for node in data.flushList.nodes {
+        for node in data.flusher.unsettledFiles {
             try ignoringLoss { () throws(FileError) in
                 try data.files.reopenIfExpired(node, deadline)
             }
         }
         var substitutes = Substitutes()
-        try data.salvage.drain(deadline) { (lost) throws(FileError) in
-            let path = data.names.path(of: lost.attributes.inode)
+        try data.losses.salvage.drain(deadline) { (lost) throws(FileError) in
+            let path = metadata.names.path(of: lost.attributes.inode)
             do throws(FileError) {
                 guard let copy = try save(lost, &substitutes, deadline) else { return false }
                 clientLog.error(
-                    "\(path): its last content is saved as \(data.names.path(of: copy))")
+                    "\(path): its last content is saved as \(metadata.names.path(of: copy))")
                 return true
             } catch {
                 if error == .interrupted || error == .timedOut { throw error }
@@ -62,7 +62,7 @@ extension FileSystem {
         let stored = try existing(file.inode, deadline).flatMap { lost.continues($0) ? $0 : nil }
         // The masters have executed a batch whose reply never arrived.
         if stored?.size == file.size { return nil }
-        guard lost.isWhole || stored != nil, let place = data.names.place(of: file.inode) else {
+        guard lost.isWhole || stored != nil, let place = metadata.names.place(of: file.inode) else {
             throw .stale
         }
         let parent = try directory(for: place.parent, owner: file, &substitutes, deadline)
@@ -82,7 +82,7 @@ extension FileSystem {
         _ = try setAttributes(copy.inode, changes, size: isShort ? file.size : nil, cancellation)
         try flush(copy, cancellation)
         let name = Self.savedName(place.name, file.inode)
-        data.names.record(try link(copy.inode, parent, name, cancellation), in: parent, name)
+        metadata.names.record(try link(copy.inode, parent, name, cancellation), in: parent, name)
         return copy.inode
     }
 
@@ -139,7 +139,9 @@ extension FileSystem {
     ) throws(FileError) -> InodeID {
         if let known = substitutes[wanted] { return known }
         if try existing(wanted, deadline) != nil { return wanted }
-        guard depth < Self.depth, let place = data.names.place(of: wanted) else { throw .notFound }
+        guard depth < Self.depth, let place = metadata.names.place(of: wanted) else {
+            throw .notFound
+        }
         let parent = try directory(
             for: place.parent, owner: owner, &substitutes, deadline, depth: depth + 1)
         let name = Self.savedName(place.name, wanted)

@@ -13,7 +13,9 @@ extension FileSystem {
     package func flush(
         _ file: OpenFile, _ cancellation: Cancellation? = nil
     ) throws(FileError) {
-        try settle(file, for: nil, deadline(cancellation))
+        if file.node.hasUnsettledWrites {
+            try data.flusher.settle(file.node, deadline(cancellation))
+        }
         try reportFailures(file)
     }
     /// Makes the earlier writes to several files durable with shared requests. Each file reports
@@ -23,12 +25,6 @@ extension FileSystem {
     {
         let nodes = files.map(\.node).sorted { $0.inode < $1.inode }
         try data.flusher.settle(nodes, deadline(cancellation))
-    }
-    private func settle(
-        _ file: OpenFile, for sync: SyncCall?, _ deadline: Deadline
-    ) throws(FileError) {
-        guard !file.node.state.withLock({ $0.buffer.isClean }) else { return }
-        try data.flusher.settle(file.node, for: sync, deadline)
     }
     /// Throws a loss that the handle has not reported yet, or that no sync of its file has (K6).
     func reportFailures(_ file: OpenFile, isClose: Bool = false, to report: SyncReport? = nil)
@@ -47,31 +43,20 @@ extension FileSystem {
     package func sync(
         _ file: OpenFile, _ cancellation: Cancellation? = nil, report: SyncReport? = nil
     ) throws(FileError) {
-        try sync(file, deadline(cancellation)) { () throws(FileError) in
-            try reportFailures(file, to: report)
-        }
+        try sync(file, for: .fsync, deadline(cancellation), report: report)
     }
 
-    /// The data and the journal travel at the same time if the masters can recover the size.
     private func sync(
-        _ file: OpenFile, _ deadline: Deadline, reportFailures: () throws(FileError) -> Void
+        _ file: OpenFile, for call: SyncCall, _ deadline: Deadline, report: SyncReport? = nil
     ) throws(FileError) {
-        let (last, isDated) = file.node.state.withLock { state in
-            state.writes.isNew = false
-            return (state.buffer.tick, state.writes.isDated)
-        }
-        let reported = try data.flusher.announceSync(file.node, deadline)
-        try settle(file, for: .sync, deadline)
-        try reportFailures()
+        let sync = try data.flusher.beginSync(of: file.node, for: call, deadline)
+        try reportFailures(file, isClose: call != .fsync, to: report)
         // The recovery of an announced overwrite would replace the mtime that was set (K50).
-        if isDated { try recalls.withdrawOverwrites(.file(file.inode), deadline) }
-        try metadata.commitJournal(
-            reported.map { .changes(of: file.inode, andThrough: $0) } ?? .all, deadline)
+        if sync.isDated { try recalls.withdrawOverwrites(.file(file.inode), deadline) }
+        try metadata.commitJournal(sync.journal, deadline)
         // Uncommitted changes may have been lost with the session meanwhile.
-        try reportFailures()
-        file.node.change { $0.buffer.markSynced(through: last) }
-        // Only writes below the committed size count as overwrites, and a dated end hides the rest.
-        if isDated, reported != nil { _ = try data.flusher.extend(file.node, deadline) }
+        try reportFailures(file, isClose: call != .fsync, to: report)
+        try data.flusher.endSync(sync, of: file.node, deadline)
     }
 
     /// Follows a write of a mount. If a full disk may refuse the data, the call waits for it,
@@ -115,7 +100,7 @@ extension FileSystem {
         throws(FileError)
     {
         try reporting(takeError) { () throws(FileError) in
-            try data.flusher.settle(data.flushList.nodes, deadline(cancellation))
+            try data.flusher.settleAll(deadline(cancellation))
             try recalls.withdrawOverwrites(.all, deadline(cancellation))
             let committed = Result { () throws(FileError) in
                 try metadata.commitJournal(.all, deadline(cancellation))
@@ -123,13 +108,7 @@ extension FileSystem {
             try saveLostFiles(deadline(cancellation))
             try committed.get()
         }
-        guard data.budget.hasLosses else { return }
-        for node in table.nodes {
-            if let error = node.state.withLock({ $0.handles.writers > 0 ? $0.unreportedLoss : nil })
-            {
-                throw error
-            }
-        }
+        if data.losses.hasAny, let error = table.unreportedWriteError { throw error }
     }
 
     private func reporting(_ takeError: () -> FileError?, after sync: () throws(FileError) -> Void)
@@ -141,76 +120,33 @@ extension FileSystem {
         try result.get()
     }
 
-    /// The kernel discards a mapped page whose write-back has failed.
-    package func recordLostPage(of file: OpenFile, _ error: FileError) {
-        guard !file.node.state.withLock({ $0.isRemoved }) else { return }
-        data.losses.record(
-            file.inode, error, "mapped pages are lost: \(error)", pausesRemovals: false)
-    }
-
-    /// A process closed a descriptor of the file. Its locks are released (K8). The call waits like
-    /// `flush` unless the writes may be deferred.
+    /// A process closed a descriptor of the file. Its locks are released (K8).
     package func close(
         _ file: OpenFile, by owner: UInt64, _ cancellation: Cancellation? = nil
     ) throws(FileError) {
         defer { locks.flushed(file.id, owner: owner) }
         // A barrier that sees the number must also see the deferred writes.
         defer { editor.noteClose(of: file) }
-        if metadata.hasJournal, !metadata.writesBack {
-            return try closeDurably(file, deadline(cancellation))
-        }
-        if !deferWrites(of: file) { try settleAtClose(file, deadline(cancellation)) }
-        try reportFailures(file, isClose: true)
-    }
-
-    /// Waits for the data, and for the changes of the file that are in the journal (K46).
-    private func closeDurably(_ file: OpenFile, _ deadline: Deadline) throws(FileError) {
-        let (isNew, isRemoved, isUnneeded) = file.node.state.withLock {
-            ($0.writes.isNew, $0.isRemoved, $0.isRemoved && $0.label.volume == .none)
-        }
-        let isDelegated = grants.holds(.delegation, on: file.inode)
-        if isDelegated, !isRemoved, file.options.write || isNew {
-            return try sync(file, deadline) { () throws(FileError) in
-                try reportFailures(file, isClose: true)
-            }
-        }
-        if !isDelegated || file.options.write && !isUnneeded {
-            try settleAtClose(file, deadline)
-            file.node.state.withLock { $0.writes.isNew = false }
+        let node = file.node
+        switch data.flusher.wait(atCloseOf: file) {
+        case .nothing: break
+        case .dataUnlessReserved:
+            if !reporter.covers(node) || !data.flusher.deferWrites(of: node) { fallthrough }
+        case .data: try data.flusher.settleAtClose(node, deadline(cancellation))
+        case .dataThenJournal:
+            let deadline = deadline(cancellation)
+            try data.flusher.settleAtClose(node, deadline)
+            node.noteFirstClose()
             try metadata.commitJournal(.changes(of: file.inode, andThrough: 0), deadline)
+        case .sync: return try sync(file, for: .close(awaitsJournal: true), deadline(cancellation))
         }
         try reportFailures(file, isClose: true)
-    }
-
-    private func settleAtClose(_ file: OpenFile, _ deadline: Deadline) throws(FileError) {
-        guard let last = file.node.state.withLock({ $0.buffer.isClean ? nil : $0.buffer.tick })
-        else { return }
-        try data.flusher.settle(file.node, for: .close, deadline)
-        if grants.holds(.fileDelegation, on: file.inode) {
-            file.node.change { $0.buffer.markSynced(through: last) }
-        }
-    }
-
-    /// Writes are deferred only if no other client can see the file, the leader has granted space
-    /// for them, and write-back keeps within the loss window (K18).
-    private func deferWrites(of file: OpenFile) -> Bool {
-        guard grants.holds(.delegation, on: file.inode) else { return false }
-        // A volume keeps a removed file, so its content must be complete before it is released.
-        if file.node.state.withLock({ $0.isRemoved && $0.label.volume != .none }) { return false }
-        guard file.options.write,
-            file.node.state.withLock({ $0.buffer.hasUnsynced && !$0.isRemoved })
-        else { return true }
-        guard reporter.covers(file.node),
-            BootClock.now() - data.flushList.settledThrough < Flusher.lossWindow
-        else { return false }
-        file.node.change { $0.buffer.deferWrites() }
-        return true
     }
 
     /// Follows a reply with an error of `file`, or of the sync that has filled `report`. Until
     /// then, a successor would report the error again (K33).
     package func confirm(_ report: SyncReport, of file: OpenFile?) {
-        guard let log = data.recovery else { return }
+        guard let log = recovery else { return }
         file?.confirmReports(in: log)
         for record in exchange(&report.records, with: []) { log.remove(record) }
     }

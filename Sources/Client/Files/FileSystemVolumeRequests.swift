@@ -12,7 +12,7 @@ extension FileSystem {
         namespace.cachedVolume(of: directory) != VolumeID.none
     }
 
-    /// Errors:  stale (the snapshot is removed).
+    /// Errors: stale (the snapshot is removed).
     package func ask(_ query: VolumeQuery, _ cancellation: Cancellation? = nil) throws(FileError)
         -> VolumeReply
     {

@@ -55,42 +55,18 @@ package struct Publisher: Sendable {
         guard file.options.write else { throw .badHandle }
         let node = file.node
         while true {
-            try makeDurable(file, for: publication, deadline)
+            try data.flusher.store(node, for: publication, deadline)
             let published = try data.flusher.commit(node, deadline) {
                 (end, numbers) throws(FileError) in
                 let request = Publishing(publication, file: end, numbers: numbers)
-                try checkWrites(of: file)
+                try client.reportFailures(file)
+                try node.requireCompleteIfNameless()
                 return try submit(.publish(request), in: locking ?? node.session, deadline)
             }
             if let published { return published }
             // The file was truncated or thawed, so some data must be written again.
             try data.flusher.settle(node, deadline)
         }
-    }
-
-    private func makeDurable(_ file: OpenFile, for publication: Publication, _ deadline: Deadline)
-        throws(FileError)
-    {
-        let (volume, isNameless) = file.node.state.withLock { ($0.label.volume, $0.isNameless) }
-        // Another thread can open the published file before the reply arrives. It would take an
-        // uncommitted end for the size, so a file that is cut must have none.
-        let isCut = file.node.state.withLock { publication.size < $0.size }
-        // The leader may have to recall this client's own allowance for the new directories. The
-        // return of a write lease waits for uncommitted sizes, so the publication must have none.
-        if isCut || !publication.directories.isEmpty && client.grants.limitsFiles(in: volume) {
-            try data.flusher.settle(file.node, deadline)
-        } else {
-            try data.flusher.store(file.node, deadline)
-        }
-        // A nameless file ends with its session.
-        if file.node.session.isDead { throw isNameless ? .io : .notFound }
-    }
-
-    /// Every loss counts for a nameless file, even one that `write` has reported.
-    private func checkWrites(of file: OpenFile) throws(FileError) {
-        try client.reportFailures(file)
-        let loss = file.node.state.withLock { $0.isNameless ? $0.buffer.lastFailure : nil }
-        if let loss { throw loss == .noSpace || loss == .quota ? loss : .io }
     }
 
     /// Removes a file or an empty directory if the condition holds. Errors: stale (the condition),
@@ -114,19 +90,14 @@ package struct Publisher: Sendable {
         _ source: OpenFile, into target: OpenFile, _ cancellation: Cancellation? = nil
     ) throws(FileError) {
         guard source.options.read, target.options.write else { throw .badHandle }
-        guard target.node.state.withLock({ $0.isNameless && $0.size == 0 }) else { throw .invalid }
-        guard source.node.state.withLock({ $0.map.isLayered && $0.buffer.isClean }) else {
-            throw .notSupported
-        }
         let change = Change.volume(.cloneContent(source.version, into: target.inode))
-        let outcome: Outcome
-        do throws(FileError) {
-            outcome = try submit(change, in: target.node.session, client.deadline(cancellation))
-        } catch {
-            throw error == .notFound ? .stale : error
+        try target.node.clone(source.node) { () throws(FileError) in
+            do throws(FileError) {
+                return try submit(change, in: target.node.session, client.deadline(cancellation))
+            } catch {
+                throw error == .notFound ? .stale : error
+            }
         }
-        guard case .opened(let attributes, let layout) = outcome else { throw .io }
-        target.node.state.update { _ = $0.adopt(attributes, layout, cutAt: attributes.size) }
     }
 
     /// Throws stale only if a condition does not hold, and notFound for an inode that is gone.

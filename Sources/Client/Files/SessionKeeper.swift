@@ -73,7 +73,7 @@ struct SessionKeeper: Sendable {
         guard let session = masters.liveSession else { return isReopened }
         do throws(FileError) {
             // A client that loses large packets cannot flush, so it must not keep its delegations.
-            guard data.pool.reachability.unreachable.isEmpty || masters.passesLargePackets() else {
+            guard client.reporter.reachesAllServers || masters.passesLargePackets() else {
                 clientLog.warning(
                     "the session was not renewed: no master answers a large probe (MTU?)")
                 return false
@@ -85,7 +85,7 @@ struct SessionKeeper: Sendable {
                 .filter { inode in
                     // A file that was linked locally stops being an orphan once that is committed.
                     isComplete && !table.isOpen(inode) && !references.isRetained(inode)
-                        && !client.grants.holds(.remainingDelegation, on: inode)
+                        && !client.grants.mayHaveJournaled(inode)
                 }
             let released = Array(orphans.filter(Set(suspects).contains).prefix(Self.releases))
             suspects = Set(orphans).subtracting(released).sorted()
@@ -112,13 +112,11 @@ struct SessionKeeper: Sendable {
     private mutating func registerOpenFiles(_ session: ClientSession) throws(FileError) {
         let leaderChanges = masters.leaderChanges
         guard registeredLeader != leaderChanges else { return }
-        var rest = table.nodes.filter { node in
-            node.state.withLock { $0.session === session && $0.handles.opens > 0 }
-        }[...]
+        var rest = table.inodes(countedIn: session)[...]
         repeat {
             let page = rest.prefix(Limits.openFiles)
             rest = rest.dropFirst(page.count)
-            let query = SessionCall.opened(page.map(\.inode), isAll: rest.isEmpty)
+            let query = SessionCall.opened(Array(page), isAll: rest.isEmpty)
             try metadata.ask(.notice(query), in: session, Deadline(Limits.sessionRenewal))
         } while !rest.isEmpty
         registeredLeader = leaderChanges

@@ -43,7 +43,7 @@ extension FileSystem {
         guard let log = masters.recovery else { throw .invalid }
         var takeover = Takeover(
             client: self, log: log, mountLock: lock,
-            inheritance: Inheritance(log, abandoned: abandoned, data.names, data.losses))
+            inheritance: Inheritance(log, abandoned: abandoned, metadata.names, data.losses))
         return try takeover.run(failed: failed)
     }
 }
@@ -195,7 +195,7 @@ private struct Takeover {
         for (record, result) in zip(inheritance.handles, results) {
             guard case .success(let opened) = result else {
                 if case .failure(let error) = result {
-                    let path = client.data.names.path(of: record.inode)
+                    let path = client.metadata.names.path(of: record.inode)
                     clientLog.error("\(path): an open descriptor cannot continue: \(error)")
                 }
                 continue
@@ -226,11 +226,7 @@ private struct Takeover {
     private func distrustKernel(about handles: [InheritedState.Handle], lost: Set<InodeID>) {
         for node in handles.map(\.file.node) {
             let hasLoss = lost.contains(node.inode) || inheritance.failures[node.inode] != nil
-            node.state.withLock { state in
-                let isCut = inheritance.truncations[node.inode] != state.map.truncation
-                state.pages.distrust(mayBeShorter: hasLoss || isCut)
-            }
-            node.recordSize()
+            node.distrustPages(truncation: inheritance.truncations[node.inode], hasLoss: hasLoss)
         }
     }
 
@@ -238,11 +234,11 @@ private struct Takeover {
         let unreported = inheritance.failures.filter { $0.value.reported < $0.value.count }.keys
         client.table.noteLoss(of: unreported.filter { !client.table.isOpen($0) }.sorted())
         if !inheritance.failures.isEmpty || client.lossSummary != nil {
-            client.data.budget.noteLoss()
+            client.data.losses.noteAny()
         }
         client.data.losses.inheritRemovalPause(afterCrash: !inheritance.isSettled)
         guard !unsynced.isEmpty else { return }
-        client.data.reportLoss(
+        RecalledFiles(client.data).reportLoss(
             of: unsynced, in: [], "unsynced changes are lost with the previous process")
     }
 }

@@ -34,7 +34,7 @@ package final class KernelCache: Sendable {
     /// Drops references that `ReplyOrder.willSendEntry` has counted.
     package func forget(_ inode: InodeID, count: UInt64) {
         guard references.drop(inode, count: count) else { return }
-        if let node = table.node(inode), grants.holds(.unusedOrphan, on: inode) {
+        if let node = table.node(inode), grants.isUnusedOrphan(inode) {
             node.discardIfUnused()
         }
         references.queueRelease(inode)

@@ -54,7 +54,7 @@ package final class KernelFiles: Sendable {
     package init(_ client: FileSystem, _ kernel: any KernelNotifier) {
         (self.client, self.kernel) = (client, kernel)
         order = ReplyOrder(client, kernel)
-        prefills = Prefills(client.data, kernel)
+        prefills = Prefills(client, kernel)
     }
 
     // MARK: Handles
@@ -71,14 +71,14 @@ package final class KernelFiles: Sendable {
         client.revalidator.confirm(file, Deadline(nil, cancellation))
         order.willOpen(file, isEmptied: isEmptied)
         let options = file.options
-        let isExclusive = client.grants.holds(.delegationSinceCreation, on: file.inode)
+        let isExclusive = client.grants.wasNeverShared(file.inode)
         // The kernel would cache appended bytes at its own size of the file, which may be stale. An
         // append-only handle cannot be mapped anyway.
         let isDirect =
             options.write
             ? options.append && !options.read
             : !isExclusive && mapsDirectHandles && order.hasUnstableSize(file)
-        let drop = pagesToDrop(of: file)
+        let drop = file.node.pagesToDrop(at: options)
         if options.read, !flags.contains(.direct) {
             if isDirect || drop != nil {
                 client.prefetchIfSmall(file)
@@ -92,25 +92,6 @@ package final class KernelFiles: Sendable {
         let handle = KernelHandle(file, isDirect: isDirect, drop: drop)
         handles.withLock { $0[file.number] = handle }
         return handle
-    }
-
-    /// Returns nil if the kernel keeps its pages, and may then serve reads without a request.
-    private func pagesToDrop(of file: OpenFile) -> PageRetention.Drop? {
-        file.node.state.withLock { state in
-            let isTrusted =
-                switch state.pageTrust {
-                case .current: true
-                case .unconfirmed: !file.options.read
-                case .outdated, .diverged: false
-                }
-            // Without a record of pages, the kernel drops any that this process does not know of.
-            guard isTrusted, state.pages.retention.hasPages, state.pages.isSettled,
-                !file.options.truncate
-            else { return state.pages.retention.drop }
-            // Kept pages cause no read request, but the file must be revalidated (K2).
-            state.pages.markCached()
-            return nil
-        }
     }
 
     /// Continues with a handle of an earlier process.
@@ -129,8 +110,7 @@ package final class KernelFiles: Sendable {
 
     /// A program has used the handle, so the kernel has finished its open.
     private func noteUse(of handle: KernelHandle) {
-        guard let drop = handle.drop else { return }
-        handle.file.node.state.withLock { $0.pages.retention.finish(drop) }
+        if let drop = handle.drop { handle.file.node.didDropPages(drop) }
     }
 
     // MARK: Reading
@@ -161,7 +141,7 @@ package final class KernelFiles: Sendable {
 
     /// Whether the kernel may have dirty mapped pages of the file, which this client has not seen.
     package func mayBeMapped(_ inode: InodeID) -> Bool {
-        client.table.node(inode)?.state.withLock { $0.handles.mappers > 0 } ?? false
+        client.table.node(inode)?.mayBeMapped ?? false
     }
 
     /// SEEK_DATA and SEEK_HOLE. `fuse_lseek` does not write dirty mapped pages first. A range is
@@ -205,7 +185,7 @@ package final class KernelFiles: Sendable {
         return try changing(file, isMapped: isMapped) { () throws(FileError) in
             if handle.isDirect { try client.dropCapability(file.inode, cancellation) }
             try prepare()
-            if !handle.isDirect { file.node.state.withLock { $0.pages.markCached() } }
+            if !handle.isDirect { file.node.markPagesCached() }
             let (count, start) = try client.editor.writeSome(
                 file, at: offset, bytes, appends: flags.contains(.append), isMapped: isMapped,
                 cancellation)
@@ -213,14 +193,14 @@ package final class KernelFiles: Sendable {
             if handle.isDirect {
                 // With direct I/O, the kernel neither syncs nor invalidates the pages of readers.
                 if flags.contains(.sync) { try client.sync(file, cancellation, report: report) }
-                if file.node.state.withLock({ $0.pages.isCached || $0.pages.hasStalePages }) {
+                if file.node.mayHavePages {
                     kernel.drop(file.inode, from: min(start, offset), count: 0)
                 }
             } else if start != offset {
                 invalidate(file)
             }
             // A cached read that overlaps with a direct write can leave the old bytes in a page.
-            if count < bytes.count || flags.contains(.direct) { markDiverged(file) }
+            if count < bytes.count || flags.contains(.direct) { file.node.markPagesDiverged() }
             return count
         }
     }
@@ -233,20 +213,17 @@ package final class KernelFiles: Sendable {
         do throws(FileError) {
             return try body()
         } catch {
-            markDiverged(file)
+            file.node.markPagesDiverged()
             invalidate(file)
-            if isMapped { client.recordLostPage(of: file, error) }
+            if isMapped { file.node.recordLostPage(error) }
             throw error
         }
     }
 
-    private func markDiverged(_ file: OpenFile) {
-        file.node.state.withLock { $0.pages.retention.markDiverged() }
-    }
     /// Has the kernel's pages of the file dropped in the background.
     private func invalidate(_ file: OpenFile) {
-        file.node.state.withLock { $0.pages.order.noteChange() }
-        client.data.invalidations.request(file.node)
+        file.node.outdateKernel()
+        client.invalidations.request(file.node)
     }
 
     // MARK: Locks

@@ -9,39 +9,24 @@
 //     threads prefill at a time.
 
 import Base
+import Client
 import ClientData
 import ClientPure
 import ClientSessions
 import Platform
-
-/// The version of a file's content. There is none while this client may be changing it.
-private struct ContentVersion: Equatable {
-    let changes: UInt64
-    let writes: UInt64
-    let size: UInt64
-
-    init?(_ state: InodeState) {
-        guard state.handles.writers == 0, !state.writes.isWriting, !state.validity.isInconsistent,
-            state.buffer.isClean
-        else {
-            return nil
-        }
-        (changes, writes, size) = (state.pages.order.changes, state.buffer.tick, state.size)
-    }
-}
 
 final class Prefills: Sendable {
     private static let maxPrefills = 32
     /// The deadline for reading the content of one prefill.
     private static let timeout = Interval.seconds(1)
 
-    private let data: DataPath
+    private let client: FileSystem
     private let kernel: any KernelNotifier
     /// The number of threads that are prefilling.
     private let prefills = Locked(0)
 
-    init(_ data: DataPath, _ kernel: any KernelNotifier) {
-        (self.data, self.kernel) = (data, kernel)
+    init(_ client: FileSystem, _ kernel: any KernelNotifier) {
+        (self.client, self.kernel) = (client, kernel)
     }
 
     /// Follows a cached read of the kernel.
@@ -57,17 +42,13 @@ final class Prefills: Sendable {
         guard isFree else { return }
         defer { prefills.withLock { $0 -= 1 } }
         let node = file.node
-        let plan = node.state.withLock { state -> (ContentVersion, [Range<UInt64>])? in
-            guard let mark = ContentVersion(state) else { return nil }
-            return (mark, state.pages.planPrefill(around: offset, count: count, size: mark.size))
-        }
-        guard let (mark, ranges) = plan, !ranges.isEmpty else { return }
-        defer { node.state.withLock { $0.pages.endPlan(ranges) } }
-        // A concurrent truncation must find the file in the data.table.
-        guard data.table.use(node) else { return }
-        defer { data.table.close(node) }
+        guard let (mark, ranges) = node.planPrefill(around: offset, count: count) else { return }
+        defer { node.endPlan(ranges) }
+        // A concurrent truncation must find the file in the table.
+        guard client.table.use(node) else { return }
+        defer { client.table.close(node) }
         let spans = ranges.flatMap { FileBlock.spans(at: $0.lowerBound, count: $0.count) }
-        data.reader.fetch(spans.map(\.block), of: node)
+        client.data.reader.fetch(spans.map(\.block), of: node)
         let deadline = Deadline(Self.timeout)
         for range in ranges {
             guard prefill(range, of: file, mark, deadline) else { return }
@@ -84,23 +65,15 @@ final class Prefills: Sendable {
         defer { buffer.deallocate() }
         let spans = FileBlock.spans(at: range.lowerBound, count: range.count)
         do throws(FileError) {
-            try data.reader.read(spans, of: node, into: buffer, .blocks, deadline)
+            try client.data.reader.read(spans, of: node, into: buffer, .blocks, deadline)
         } catch {
             // A prefill is optional: the kernel reads what it needs.
             return false
         }
-        let isSame = node.state.withLock { state in
-            // A missing block may be the result of a truncation that only the masters know of.
-            guard ContentVersion(state) == mark, state.validity.isLayoutProven else {
-                return false
-            }
-            state.pages.beginPrefill()
-            return true
-        }
-        guard isSame else { return false }
+        guard node.beginPrefill(of: mark) else { return false }
         kernel.fill(node.inode, at: range.lowerBound, UnsafeRawBufferPointer(buffer))
-        let isRight = node.state.update { $0.pages.endPrefill() }
-        if !isRight { data.invalidations.request(node) }
+        let isRight = node.endPrefill()
+        if !isRight { client.invalidations.request(node) }
         return isRight
     }
 }

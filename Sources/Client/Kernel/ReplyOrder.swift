@@ -31,7 +31,7 @@ package final class ReplyOrder: Sendable {
 
     package init(_ client: FileSystem, _ kernel: any KernelNotifier) {
         (self.kernel, masters) = (kernel, client.masters)
-        (table, references, queue) = (client.table, client.references, client.data.invalidations)
+        (table, references, queue) = (client.table, client.references, client.invalidations)
     }
 
     // MARK: Invalidations
@@ -40,55 +40,32 @@ package final class ReplyOrder: Sendable {
     /// for changes of other clients.
     package func run() {
         while let node = queue.next() {
-            let size = node.state.withLock { $0.pages.order.begin(size: $0.size) }
-            if let size { invalidate(node, size: size) }
+            if let size = node.beginDueInvalidation() { invalidate(node, size: size) }
         }
     }
 
     /// Invalidates a file on this thread, for a call during which the kernel holds no page lock.
     package func invalidateNow(_ file: OpenFile) {
-        let size = file.node.state.wait { state -> UInt64? in
-            guard !state.pages.order.isRunning else { return nil }
-            state.pages.order.noteChange()
-            state.pages.order.request()
-            return state.pages.order.begin(size: state.size)
-        }
-        invalidate(file.node, size: size)
+        invalidate(file.node, size: file.node.beginInvalidation())
     }
 
     private func invalidate(_ node: OpenInode, size: UInt64) {
         kernel.dropPages(of: node.inode, extendingTo: size)
-        node.state.update { $0.pages.order.end() }
-        didExtend(node, to: size)
-    }
-
-    /// Queues the next invalidation. One is also needed if a truncation has passed the extension.
-    private func didExtend(_ node: OpenInode, to size: UInt64) {
-        let isDue = node.state.withLock { state in
-            if state.size < size {
-                state.pages.order.noteEarlierSize(size)
-                state.pages.order.noteChange()
-                state.pages.order.request()
-            }
-            return state.pages.order.isDue
-        }
-        if isDue { queue.add(node) }
+        node.endInvalidation()
+        if node.didExtendKernel(to: size) { queue.add(node) }
     }
 
     /// Returns once the kernel discards all replies that predate the file's known changes.
     private func awaitInvalidation(of node: OpenInode) {
-        if node.state.withLock({ $0.pages.order.isCurrent }) || queue.finish([node]) { return }
-        node.state.withLock { state in
-            kernel.dropAttributes(of: node.inode)
-            state.pages.order.noteDiscard()
-        }
+        if node.isKernelCurrent || queue.finish([node]) { return }
+        node.discardReplies { kernel.dropAttributes(of: node.inode) }
     }
 
     // MARK: Replies
 
     /// Whether a listing may include the file's attributes.
     package func isCurrent(_ inode: InodeID) -> Bool {
-        table.node(inode)?.state.withLock { $0.pages.order.isCurrent } ?? true
+        table.node(inode)?.isKernelCurrent ?? true
     }
 
     /// Precedes a reply that gives the kernel a reference to an inode other than a directory.
@@ -130,8 +107,7 @@ package final class ReplyOrder: Sendable {
             if copy.digest != new.digest { copy.digest = 0 }
             copy.sizeBound = max(copy.sizeBound, file.size)
         }
-        guard isOpen, let node = table.node(file.inode),
-            !node.state.withLock({ $0.pages.order.precedesInvalidation() })
+        guard isOpen, let node = table.node(file.inode), !node.replyPrecedesInvalidation()
         else { return }
         awaitInvalidation(of: node)
     }
@@ -149,33 +125,22 @@ package final class ReplyOrder: Sendable {
     /// the kernel sets the size itself, and blocks the write-back that an invalidation would need.
     package func willOpen(_ file: OpenFile, isEmptied: Bool) {
         let node = file.node
-        var mayLackSize = false
-        let size = node.state.withLock { state in
-            let new = InodeReferences.Copy(state.shown)
-            references.update(file.inode) { copy in
-                defer { mayLackSize = copy.mayLackSize }
-                if !isEmptied { copy.noteSize(new.size) }
-                copy.handles += 1
-                guard copy.handles == 1, !isEmptied else { return }
-                replace(&copy, with: new, of: file.inode)
-                state.pages.order.noteEarlierSize(copy.sizeBound)
-            }
-            return state.size
+        let (size, mayLackSize) = node.addKernelHandle(in: references, isEmptied: isEmptied) {
+            replace(&$0, with: $1, of: file.inode)
         }
         guard !isEmptied else { return }
-        // An outdated prefill could store its pages after the kernel has dropped the others.
-        node.state.wait(atMost: Limits.lockPark) { $0.pages.hasStalePrefill ? nil : () }
+        node.awaitStalePrefills()
         awaitInvalidation(of: node)
         guard mayLackSize, !file.isLocal else { return }
         kernel.extend(node.inode, to: size)
         references.update(node.inode) { $0.mayLackSize = false }
-        didExtend(node, to: size)
+        if node.didExtendKernel(to: size) { queue.add(node) }
     }
 
     /// Counts a handle that the kernel has from an earlier process, and queues the invalidation of
     /// its file (K34). `didClose` must follow.
     func inherit(_ file: OpenFile) {
-        let shown = file.node.state.withLock { $0.shown }
+        let shown = file.node.attributes
         if !references.contains(file.inode) {
             references.add(file.inode, named: nil, InodeReferences.Copy(shown)) { _ in }
         }
@@ -187,26 +152,11 @@ package final class ReplyOrder: Sendable {
     /// Whether another client is resizing the file, so that a new handle must read past the page
     /// cache (K26). The kernel takes a page and the size in two steps, which no reply can order.
     package func hasUnstableSize(_ file: OpenFile) -> Bool {
-        var (isResized, changed) = file.node.state.withLock {
-            ($0.isResizedRemotely, $0.attributes.changed)
-        }
-        references.update(file.inode) { if $0.isResizedRemotely { isResized = true } }
-        return isResized && masters.writeTime() - changed < Self.quietTime
+        guard let changed = file.node.lastChangeIfResized(references) else { return false }
+        return masters.writeTime() - changed < Self.quietTime
     }
 
-    package func didClose(_ file: OpenFile) {
-        file.node.state.withLock { state in
-            var last = InodeReferences.Copy(state.shown)
-            last.sizeBound = max(last.sizeBound, state.pages.order.sizeBound)
-            if !state.pages.order.isCurrent { last.digest = 0 }
-            references.update(file.inode) { copy in
-                last.handles = max(0, copy.handles - 1)
-                last.mayLackSize = copy.mayLackSize
-                last.isResizedRemotely = copy.isResizedRemotely || state.isResizedRemotely
-                copy = last
-            }
-        }
-    }
+    package func didClose(_ file: OpenFile) { file.node.removeKernelHandle(in: references) }
 
     /// Calls `reply` for a read of `count` bytes into the page cache. Returns false instead if the
     /// read must fail, because the kernel could ignore the new end (`fuse_read_update_size`).
@@ -214,9 +164,7 @@ package final class ReplyOrder: Sendable {
         -> Bool
     {
         let node = file.node
-        let (mayShrink, isStale) = node.state.withLock {
-            ($0.pages.order.mayShrink(read, count: count, size: $0.size), $0.pages.hasStalePages)
-        }
+        let (mayShrink, isStale) = node.review(read, count: count)
         guard mayShrink else {
             reply()
             if isStale { queue.request(node) }
@@ -227,41 +175,20 @@ package final class ReplyOrder: Sendable {
         var mayRequestSize = read.count <= Limits.page
         let stalled = BootClock.now() + Limits.lockPark
         while true {
-            var smallerSize: UInt64?
-            // The lock keeps the next invalidation from starting before the reply.
-            let isSent = node.state.withLock { state -> Bool? in
-                switch state.pages.order.admit(read, count: count, size: state.size) {
-                case .send:
-                    reply()
-                    return true
-                case .refuse: return false
-                case .wait: break
-                }
-                guard kernel.isWaitingForPage(of: node.inode) || BootClock.now() > stalled else {
-                    return nil
-                }
-                if exchange(&mayRequestSize, with: false) {
-                    state.pages.order.beginShrink()
-                    smallerSize = state.size
-                    return nil
-                }
-                if !state.pages.order.hasRefusals { kernel.dropAttributes(of: node.inode) }
-                state.pages.order.refuse(read)
-                return false
-            }
-            if let isSent { return isSent }
-            if let smallerSize {
-                let taken = kernel.shrink(node.inode, to: smallerSize) ? smallerSize : nil
-                node.state.withLock { $0.pages.order.endShrink(to: taken, size: $0.size) }
-            } else {
+            let step = node.sendShort(
+                read, count: count, mayRequestSize: mayRequestSize, reply: reply,
+                isBlocked: { kernel.isWaitingForPage(of: node.inode) || BootClock.now() > stalled },
+                discardReplies: { kernel.dropAttributes(of: node.inode) })
+            switch step {
+            case .sent: return true
+            case .refused: return false
+            case .shrinking(let size):
+                mayRequestSize = false
+                node.endShrink(to: kernel.shrink(node.inode, to: size) ? size : nil)
+            case .waiting:
                 queue.request(node)
                 BootClock.sleep(Self.poll)
             }
         }
     }
-}
-
-extension InodeState {
-    /// A local truncation counts as a change, but restores `changedAt`.
-    fileprivate var isResizedRemotely: Bool { pages.order.isResized && validity.changedAt > .zero }
 }

@@ -15,7 +15,8 @@ package final class Suspension {
     private let start = BootClock.now()
     private var settled = RecoveryLog.Entry.none
 
-    /// Stops the kernel from caching names. Errors: tooLarge (the recovery log is incomplete), timedOut.
+    /// Stops the kernel from caching names. Errors: tooLarge (the recovery log is incomplete),
+    /// timedOut.
     package init(of cache: KernelCache, until end: Instant) throws(FileError) {
         let client = cache.client
         guard client.masters.recovery?.isComplete == true else { throw .tooLarge }
@@ -52,7 +53,7 @@ package final class Suspension {
 
     /// Unlike a sync, this leaves earlier losses for the programs to see.
     private func flush(_ deadline: Deadline) throws(FileError) {
-        try client.data.flusher.settle(client.data.flushList.nodes, deadline)
+        try client.data.flusher.settleAll(deadline)
         do throws(FileError) {
             try client.metadata.commitJournal(.all, deadline)
         } catch {

@@ -89,7 +89,7 @@ struct DirectoryReleaser: Sendable {
     func registerOpen(_ inode: InodeID, _ deadline: Deadline) throws(FileError) {
         while delegations.inspect({ $0.isOpen(inode) }) == true, let session = delegations.session {
             let isOpen = try files.register(inode) { (forWriting) throws(FileError) in
-                _ = try metadata.open(inode, forWriting: forWriting, in: session, deadline)
+                _ = try metadata.ask(.open(inode, forWriting: forWriting), in: session, deadline)
             }
             // Otherwise another thread is opening or closing the file.
             if isOpen { delegations.handOver(inode) } else { try deadline.pause(.milliseconds(1)) }

@@ -12,7 +12,7 @@
 // Every right ends with its session.
 
 package import Base
-import ClientPure
+package import ClientPure
 package import ClientSessions
 import Platform
 
@@ -20,22 +20,10 @@ import Platform
 package enum Right {
     /// The inode is in a directory that is delegated to this client.
     case delegation
-    /// The same, and the session is renewed, so no other client can have changed the inode.
-    case renewedDelegation
-    /// The inode has been delegated to this client since its creation.
-    case delegationSinceCreation
-    /// The inode is in a directory that is delegated, or that is still being returned.
-    case remainingDelegation
-    /// The delegation keeps the file although it has neither a name nor a handle.
-    case unusedOrphan
     /// The masters recover the mtime of this delegated file, and with `isLonger` also its size.
     case openEnd(isLonger: Bool)
-    /// The masters recover this size of the delegated file, and keep its mtime (K47).
-    case datedEnd(size: UInt64)
     /// The file is delegated by itself. The delegation may be about to end.
     case fileDelegation
-    /// The same as `openEnd`, through the delegation of the file.
-    case fileEnd(isLonger: Bool, in: ClientSession)
     /// A lock or the right to append, even if that session has ended.
     case lock(in: ClientSession)
 }
@@ -58,26 +46,29 @@ package final class Grants: Sendable {
     }
 
     package func holds(_ right: Right, on inode: InodeID) -> Bool {
-        func inspect(_ body: (borrowing DelegatedTree) -> Bool) -> Bool {
-            delegations.inspect(body) ?? false
-        }
-        return switch right {
+        switch right {
         case .delegation: delegations.serves(inode)
-        case .renewedDelegation: delegations.isLeased(inode)
-        case .delegationSinceCreation: inspect { $0.isAlone(inode) }
-        case .remainingDelegation: delegations.knows(inode)
-        case .unusedOrphan: inspect { $0.isUnusedOrphan(inode) }
         case .openEnd(let isLonger):
             inspect { $0.serves(inode) && $0.isEndOpen(of: inode, isLonger: isLonger) }
-        case .datedEnd(let size): inspect { $0.serves(inode) && $0.isEndDated(of: inode, at: size) }
         case .fileDelegation: fileDelegations.contains(inode)
-        case .fileEnd(let isLonger, let session):
-            fileDelegations.covers(inode, isLonger: isLonger, in: session)
         case .lock(let session): locks.isLocked(inode, in: session)
         }
     }
+    private func inspect(_ body: (borrowing DelegatedTree) -> Bool) -> Bool {
+        delegations.inspect(body) ?? false
+    }
 
     // MARK: Delegated directories
+
+    /// Whether the caches of an inode need no confirmation by the leader (K2). The inode is
+    /// delegated and the session is renewed, so no other client can have changed it.
+    package func keepsCurrent(_ inode: InodeID) -> Bool { delegations.isLeased(inode) }
+    /// Whether no other client has had access to an inode since its creation.
+    package func wasNeverShared(_ inode: InodeID) -> Bool { inspect { $0.isAlone(inode) } }
+    /// Whether the journal may have changes of an inode. This outlasts the start of a return.
+    package func mayHaveJournaled(_ inode: InodeID) -> Bool { delegations.knows(inode) }
+    /// Whether a delegation keeps a file that has neither a name nor a handle.
+    package func isUnusedOrphan(_ inode: InodeID) -> Bool { inspect { $0.isUnusedOrphan(inode) } }
 
     /// The directory whose delegation covers an inode.
     package func delegatedDirectory(of inode: InodeID) -> InodeID? { delegations.home(of: inode) }
@@ -113,27 +104,41 @@ package final class Grants: Sendable {
         return if case .extended(let outcomes)? = outcome { outcomes.first } else { nil }
     }
 
+    /// The right under which the masters would recover this end of a file if the client crashed.
+    package func cover(of end: RecoverableEnd, on inode: InodeID, in session: ClientSession)
+        -> EndCover?
+    {
+        switch end {
+        case .plain(let isLonger):
+            if fileDelegations.covers(inode, isLonger: isLonger, in: session) {
+                return .fileDelegation
+            }
+            return holds(.openEnd(isLonger: isLonger), on: inode) ? .openEnd : nil
+        case .dated(let size):
+            return inspect { $0.serves(inode) && $0.isEndDated(of: inode, at: size) }
+                ? .openEnd : nil
+        }
+    }
+
     /// Announces that a delegated file may be newer, or also longer, than the masters know. Returns
     /// the journal position that includes the announcement, or nil if the file gets no open end.
-    package func openEnd(of inode: InodeID, isLonger: Bool, _ deadline: Deadline) throws(FileError)
-        -> UInt64?
-    {
-        guard delegations.serves(inode) else { return nil }
-        if holds(.openEnd(isLonger: isLonger), on: inode) { return delegations.hurry() }
-        return try open(.end(of: inode, isLonger: isLonger), deadline)
-    }
-    /// The same for a file whose mtime was set after its last write, and that has grown to `size`.
-    package func openEnd(of inode: InodeID, datedAt size: UInt64, _ deadline: Deadline)
+    package func announce(_ end: RecoverableEnd, of inode: InodeID, _ deadline: Deadline)
         throws(FileError) -> UInt64?
     {
-        guard delegations.session?.isUpgraded == true,
-            delegations.serves(inode), !holds(.openEnd(isLonger: false), on: inode)
-        else { return nil }
-        return try open(.end(of: inode, datedAt: size), deadline)
-    }
-    private func open(_ end: FileLock, _ deadline: Deadline) throws(FileError) -> UInt64? {
+        guard delegations.serves(inode) else { return nil }
+        let lock: FileLock
+        switch end {
+        case .plain(let isLonger):
+            if holds(.openEnd(isLonger: isLonger), on: inode) { return delegations.hurry() }
+            lock = .end(of: inode, isLonger: isLonger)
+        case .dated(let size):
+            guard delegations.session?.isUpgraded == true,
+                !holds(.openEnd(isLonger: false), on: inode)
+            else { return nil }
+            lock = .end(of: inode, datedAt: size)
+        }
         do throws(FileError) {
-            guard case .opened? = try changeLocally(.lock(end), deadline) else { return nil }
+            guard case .opened? = try changeLocally(.lock(lock), deadline) else { return nil }
             return delegations.hurry()
         } catch {
             guard error == .noLocks else { throw error }

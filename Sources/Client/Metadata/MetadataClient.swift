@@ -129,14 +129,6 @@ package final class MetadataClient: Sendable {
         return reply
     }
 
-    /// Opens a file at the leader. A writer waits until the other writers have flushed (K20).
-    package func open(
-        _ inode: InodeID, forWriting: Bool, in session: ClientSession, _ deadline: Deadline
-    )
-        throws(FileError) -> OpenReply
-    {
-        try ask(.open(inode, forWriting: forWriting), in: session, deadline)
-    }
     /// Ends one open at the leader. Never blocks.
     package func close(_ inode: InodeID, in session: ClientSession, isUrgent: Bool = false) {
         grants.leases.close(inode, in: session, isUrgent: isUrgent)
@@ -154,6 +146,14 @@ package final class MetadataClient: Sendable {
         grants.fileDelegations.remove(
             outcomes.compactMap { if case .done(let file) = $0 { file.inode } else { nil } })
         return outcomes
+    }
+
+    /// The session in which a file could be delegated by itself; nil in a delegated directory.
+    package func sessionToDelegate(_ inode: InodeID) -> ClientSession? {
+        guard let session = masters.liveSession, hasJournal, !grants.mayHaveJournaled(inode) else {
+            return nil
+        }
+        return session
     }
 
     /// Requests the delegation of a shared file, unless it is held (K22). A refusal is no error.

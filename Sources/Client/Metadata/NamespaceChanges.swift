@@ -64,7 +64,8 @@ extension Namespace {
         let handle = try session.unlessEnded { () throws(FileError) in
             try delegations.remotely(deadline) { () throws(FileError) -> Handle? in
                 if delegations.serves(inode) { return nil }
-                let reply = try metadata.open(inode, forWriting: forWriting, in: session, deadline)
+                let reply = try metadata.ask(
+                    .open(inode, forWriting: forWriting), in: session, deadline)
                 let version = FileVersion(reply.attributes, reply.layout, session, epoch: epoch)
                 return use(version, .leader(lacksCapability: reply.lacksCapability))
             }

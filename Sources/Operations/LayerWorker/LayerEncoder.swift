@@ -88,7 +88,7 @@ struct LayerEncoder: Sendable {
     /// noSpace, interrupted.
     func rebuild(_ layer: ChunkLayer, into target: ChunkLayer) throws(FileError) -> JobResult {
         guard let old = layer.stripe, let new = target.stripe else { return .outdated }
-        try data.routes.refresh(Set(old.columns + new.columns).sorted(), deadline)
+        try data.layers.routes.refresh(Set(old.columns + new.columns).sorted(), deadline)
         let positions = new.columns.indices.filter { new.columns[$0] != old.columns[$0] }
         var writer = ShardWriter(target, confirming: layer, metadata, data)
         var manifest: StripeManifest?
@@ -120,7 +120,7 @@ struct LayerEncoder: Sendable {
     private func recover(
         _ rows: Range<Int>, in position: Int, of layer: ChunkLayer, known: ShardBlocks? = nil
     ) throws(FileError) -> StripeReader.Recovered? {
-        let whole = try data.source.stripes.recover(
+        let whole = try data.layers.stripes.recover(
             ShardRead(position: position, rows: rows), of: layer, known: known,
             in: metadata.masters.session(deadline), deadline)
         guard case .failure(let fault)? = whole, fault > .unavailable, rows.count > 1 else {

@@ -77,7 +77,7 @@ struct LayerMerger: Sendable {
                 let following = layers[plan.target + 1].chunk
                 guard try bypass([], from: target, next: following, .none) else { return .outdated }
             }
-            let claim = usesReserve ? ReserveClaim(target: target, data: data) : nil
+            let claim = usesReserve ? ReserveClaim(target: target, layers: data.layers) : nil
             try claim?.acquire(plan.copiedBytes(maps: maps.map(\.stored)), deadline)
             // A release fails only if the worker stops. The claim then expires.
             defer { try? claim?.release(deadline) }

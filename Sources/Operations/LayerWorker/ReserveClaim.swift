@@ -14,13 +14,13 @@ struct ReserveClaim {
     private static let pause = Interval.milliseconds(500)
 
     let target: ChunkLayer
-    let data: DataPath
+    let layers: Layers
 
     /// Errors: noSpace, interrupted, timedOut.
     func acquire(_ bytes: Int, _ deadline: Deadline) throws(FileError) {
         let end = BootClock.now() + Self.patience
         while true {
-            let statuses = try ask(bytes, deadline)
+            let statuses = try layers.reserve(bytes, for: target, deadline)
             if statuses == [.done] { return }
             try release(deadline)
             guard statuses.subtracting([.done]) == [.busy], BootClock.now() < end else {
@@ -31,14 +31,7 @@ struct ReserveClaim {
     }
 
     /// A disk that misses the release lets the claim expire.
-    func release(_ deadline: Deadline) throws(FileError) { _ = try ask(0, deadline) }
-
-    /// Returns the answers of the members; nil stands for one that gave none.
-    private func ask(_ bytes: Int, _ deadline: Deadline) throws(FileError) -> Set<ChunkStatus?> {
-        let members = data.routes.view(of: target.set)?.locations ?? []
-        let request = ReserveRequest(chunk: target.chunk, bytes: UInt32(clamping: bytes)).frame()
-        let calls = members.map { ReplicaCall(request, to: $0, isMeasured: false) }
-        let replies = try data.pool.write(calls, BlockSource.fetchTimeouts, until: deadline)
-        return Set(replies.map { $0?.status })
+    func release(_ deadline: Deadline) throws(FileError) {
+        _ = try layers.reserve(0, for: target, deadline)
     }
 }

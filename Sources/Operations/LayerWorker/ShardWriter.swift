@@ -31,7 +31,7 @@ struct ShardWriter {
         let new = positions.filter { aliveBefore[$0] == nil }
         if !new.isEmpty {
             guard let maps = try data.layers.blockMaps(of: new.map { shards[$0] }, deadline),
-                try data.source.stripes.isInUse(confirmed, deadline)
+                try data.layers.stripes.isInUse(confirmed, deadline)
             else { return false }
             for (position, map) in zip(new, maps) { aliveBefore[position] = map.number.next }
         }

@@ -17,6 +17,7 @@
 import Base
 import Client
 import ClientAdmin
+import ClientData
 import LayerWorker
 import MartletKit
 import VolumeTools

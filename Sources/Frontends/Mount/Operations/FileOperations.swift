@@ -153,16 +153,10 @@ extension FuseOperations {
         _ request: FuseRequest, _ directory: InodeID, _ name: [UInt8], _ options: OpenOptions,
         _ cancellation: Cancellation
     ) throws(FileError) -> (OpenFile, Attributes)? {
-        do throws(FileError) {
-            let found = try fileSystem.lookup(directory, name, cancellation)
-            if found.kind == .directory { throw FileError.isDirectory }
-            guard found.kind == .file else { throw FileError.exists }
-            guard request.permits(found, options) else { throw FileError.accessDenied }
+        try fileSystem.openExisting(directory, name, options: options, cancellation) {
+            (found) throws(FileError) in
+            guard request.permits(found, options) else { throw .accessDenied }
             try require(options.rights, on: found.inode.rawValue, request, cancellation)
-            return try fileSystem.open(found.inode, options: options, cancellation)
-        } catch {
-            guard error == .notFound || error == .stale else { throw error }
-            return nil
         }
     }
 

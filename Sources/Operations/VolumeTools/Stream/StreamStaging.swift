@@ -3,6 +3,7 @@
 
 import Base
 import Client
+import ClientData
 import ClientSessions
 import MartletKit
 import Wire

@@ -7,9 +7,8 @@
 //  3. The files fit a share of the read-ahead budget. An unused one keeps its room until it
 //     expires, which limits the rate of useless fetches.
 
-import Base
-import ClientData
-import ClientMetadata
+package import Base
+package import ClientMetadata
 import ClientPure
 import ClientSessions
 import Platform
@@ -24,7 +23,7 @@ extension FileVersion {
     }
 }
 
-final class FilePrefetcher: Sendable {
+package final class FilePrefetcher: Sendable {
     private struct File {
         let version: FileVersion
         let node: OpenInode
@@ -54,18 +53,18 @@ final class FilePrefetcher: Sendable {
     private let state = Monitor(State(), rank: .inode)
     private var table: OpenTable { data.table }
 
-    init(namespace: Namespace, metadata: MetadataClient, data: DataPath) {
+    package init(namespace: Namespace, metadata: MetadataClient, data: DataPath) {
         (self.namespace, self.metadata, self.data) = (namespace, metadata, data)
     }
 
     // MARK: Prediction
 
-    func noteListing(of directory: InodeID, subdirectories: [InodeID]) {
+    package func noteListing(of directory: InodeID, subdirectories: [InodeID]) {
         predictor.withLock { $0.noteListing(of: directory, subdirectories: subdirectories) }
     }
 
     /// Records an open, and returns the files that are likely to follow it.
-    func predict(after inode: InodeID, isCached: Bool) -> [InodeID] {
+    package func predict(after inode: InodeID, isCached: Bool) -> [InodeID] {
         guard let home = namespace.cachedDirectory(of: inode) else { return [] }
         let now = BootClock.now()
         return predictor.withLock {
@@ -78,7 +77,7 @@ final class FilePrefetcher: Sendable {
     // MARK: Fetching
 
     /// Starts to fetch the small files among these whose metadata is cached.
-    func fetch(_ inodes: [InodeID]) {
+    package func fetch(_ inodes: [InodeID]) {
         guard !inodes.isEmpty, let session = metadata.masters.liveSession else { return }
         let expiry = BootClock.now() + Self.lifetime
         let wanted = inodes.compactMap { inode -> File? in
@@ -99,9 +98,9 @@ final class FilePrefetcher: Sendable {
     }
 
     private func isKeptByKernel(_ node: OpenInode) -> Bool {
-        var pages = table.retention(of: node.inode, in: node.state.withLock { $0 })
+        var pages = table.retention(of: node)
         guard pages.hasPages else { return false }
-        if metadata.grants.holds(.delegationSinceCreation, on: node.inode) { pages.markExclusive() }
+        if metadata.grants.wasNeverShared(node.inode) { pages.markExclusive() }
         return pages.trust != .outdated && pages.trust != .diverged
     }
 
@@ -124,12 +123,11 @@ final class FilePrefetcher: Sendable {
     }
 
     /// The state for a file that is entering the open table.
-    func node(for version: FileVersion) -> OpenInode {
+    package func node(for version: FileVersion) -> OpenInode {
         guard let file = state.withLock({ $0.remove(version.attributes.inode) }),
             file.version.matches(version)
         else { return OpenInode(version, data: data) }
-        let now = BootClock.now()
-        file.node.state.withLock { $0.validity.renew(at: now) }
+        file.node.renew(at: BootClock.now())
         return file.node
     }
 
@@ -137,7 +135,7 @@ final class FilePrefetcher: Sendable {
     func discardAll() { state.withLock { ($0.files, $0.bytes) = ([:], 0) } }
 
     /// Drops the files that no program has opened in time, and returns unused memory.
-    func trim() {
+    package func trim() {
         let now = BootClock.now()
         let unused = state.withLock { state -> [InodeID] in
             let expired = state.files.filter { $0.value.expiry <= now }.keys.sorted()

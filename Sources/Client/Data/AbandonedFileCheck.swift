@@ -4,7 +4,6 @@
 // One query covers all files. A client sends it only while it opens files or has cached ones open.
 
 import Base
-import ClientData
 import ClientPure
 import ClientSessions
 import Logging
@@ -63,8 +62,7 @@ final class AbandonedFileCheck: Sendable {
             let files = try masters.ask(.abandoned(since: last.fenceVersion), in: session, deadline)
             if !files.isComplete { discardAll() }
             if !files.inodes.isEmpty { discard(files.inodes) }
-            new.fenceVersion = files.fenceVersion
-            new.hasSucceeded = true
+            (new.fenceVersion, new.hasSucceeded) = (files.fenceVersion, true)
         } catch {
             clientLog.debug("cannot check for abandoned files: \(error)")
             new.hasSucceeded = false
@@ -75,7 +73,7 @@ final class AbandonedFileCheck: Sendable {
     /// Fetches go first, then blocks, then pages, because each fills the next.
     private func discard(_ inodes: [InodeID]) {
         prefetcher.discardAll()
-        for node in inodes.compactMap(table.node) { node.state.update { $0.reads.poisonAll() } }
+        for node in inodes.compactMap(table.node) { node.change { $0.reads.poisonAll() } }
         let listed = Set(inodes)
         data.cache.withLock { $0.removeFiles(where: listed.contains) }
         for node in table.discardPages(of: inodes) { data.invalidations.request(node) }
@@ -85,7 +83,7 @@ final class AbandonedFileCheck: Sendable {
     /// every host of the cell fetch all its mapped files at once.
     private func discardAll() {
         prefetcher.discardAll()
-        for node in table.nodes { node.state.update { $0.reads.poisonAll() } }
+        for node in table.nodes { node.change { $0.reads.poisonAll() } }
         data.cache.withLock { $0.removeFiles { _ in true } }
         table.outdatePages()
     }

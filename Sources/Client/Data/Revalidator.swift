@@ -2,8 +2,7 @@
 // at an open, after a lock, and periodically (K2, K11).
 
 import Base
-package import ClientData
-import ClientMetadata
+package import ClientMetadata
 import ClientPure
 package import ClientSessions
 import Logging
@@ -17,26 +16,31 @@ package final class Revalidator: Sendable {
     private let data: DataPath
     private let abandoned: AbandonedFileCheck
 
-    init(metadata: MetadataClient, data: DataPath, prefetcher: FilePrefetcher) {
+    package init(metadata: MetadataClient, data: DataPath, prefetcher: FilePrefetcher) {
         (self.metadata, self.data) = (metadata, data)
         abandoned = AbandonedFileCheck(
             masters: metadata.masters, data: data, prefetcher: prefetcher)
+    }
+
+    /// Whether an open must call `confirm`. A mount does so together with its kernel's pages.
+    package var mustConfirmBlocks: Bool {
+        !data.invalidations.isFollowed && data.cache.withLock { $0.count > 0 }
     }
 
     /// Asks the leader about the writes that the attributes of a newly opened file cannot show.
     /// Without an answer, the open drops the pages.
     package func confirm(_ file: OpenFile, _ limit: Deadline) {
         let node = file.node
-        if file.isLocal, metadata.grants.holds(.delegationSinceCreation, on: file.inode) {
-            return node.state.withLock { $0.pages.retention.markExclusive() }
+        if file.isLocal, metadata.grants.wasNeverShared(file.inode) {
+            return node.note { $0.pages.retention.markExclusive() }
         }
-        let size = node.state.withLock { $0.size }
+        let size = node.size
         guard file.options.read, size > 0, !file.inode.isHistorical else { return }
         // Delegated directories remain usable while the masters elect a leader.
         let deadline =
             file.isLocal ? limit.within(MasterSession.briefTimeout) : limit
         guard abandoned.run(deadline) else {
-            return node.state.withLock { $0.pages.retention.markOutdated() }
+            return node.markPagesOutdated()
         }
         // For a small file that is about to change again, the query costs more than it saves.
         guard !file.isLocal, !file.options.write || size > Limits.block else { return }
@@ -44,13 +48,13 @@ package final class Revalidator: Sendable {
             try findHiddenWrites(to: node, deadline)
         } catch {
             clientLog.debug("cannot confirm the cached pages of a file: \(error)")
-            node.state.withLock { $0.pages.retention.markOutdated() }
+            node.markPagesOutdated()
         }
     }
 
     /// Asks whether a change of this client has hidden another client's write (K2).
     private func findHiddenWrites(to node: OpenInode, _ deadline: Deadline) throws(FileError) {
-        let mark = node.state.withLock { state -> FileEnd? in
+        let mark = node.inspect { state -> FileEnd? in
             guard case .unconfirmed(let since) = state.pageTrust else { return nil }
             return FileEnd(
                 inode: node.inode, end: 1, truncation: state.map.truncation, modified: since)
@@ -58,8 +62,8 @@ package final class Revalidator: Sendable {
         guard let mark else { return }
         let asked = BootClock.now()
         let outcome = try metadata.ask(.look([mark]), deadline)[0]
-        node.state.update { state in
-            state.adopt(outcome, truncation: mark.truncation, asked: asked)
+        node.change { state in
+            state.applyRevalidation(outcome, truncation: mark.truncation, asked: asked)
             guard case .done = outcome else { return state.pages.retention.markOutdated() }
             state.pages.retention.confirm()
         }
@@ -68,7 +72,7 @@ package final class Revalidator: Sendable {
     /// Whether the pages show all writes of the earlier holders of a lock that was just granted.
     package func keepsPages(afterLocking file: OpenFile) -> Bool {
         func isCurrent() -> Bool {
-            file.node.state.withLock {
+            file.node.inspect {
                 // A small file is cheaper to read again than to confirm.
                 $0.size > Limits.block && $0.pages.isCached && $0.pages.isSettled
                     && $0.pageTrust == .current
@@ -82,13 +86,12 @@ package final class Revalidator: Sendable {
     // MARK: Periodic checks
 
     /// Drops the kernel's pages while the leader does not confirm them. Never blocks.
-    func expirePages() {
+    package func expirePages() {
         let oldest = BootClock.now() + Self.pageAge * -1
         guard data.invalidations.isFollowed, data.invalidations.checkedAt < oldest else { return }
         for node in data.table.nodes
-        where !node.inode.isHistorical && !metadata.grants.holds(.renewedDelegation, on: node.inode)
-        {
-            node.state.withLock {
+        where !node.inode.isHistorical && !metadata.grants.keepsCurrent(node.inode) {
+            node.note {
                 if $0.pages.isCached, $0.validity.validatedAt < oldest { $0.pages.invalidate() }
             }
         }
@@ -96,7 +99,7 @@ package final class Revalidator: Sendable {
     }
 
     /// Checks the files in the kernel's cache for changes by other clients.
-    func revalidate() {
+    package func revalidate() {
         guard data.invalidations.isFollowed else { return }
         let nodes = data.table.nodes
         data.files.revalidateCached(nodes)
@@ -104,13 +107,13 @@ package final class Revalidator: Sendable {
         // The first check precedes most reads, because it may discard everything.
         let isNeeded = nodes.contains { node in
             !node.inode.isHistorical
-                && node.state.withLock { $0.pages.isCached && $0.handles.isShared }
+                && node.inspect { $0.pages.isCached && $0.handles.isShared }
         }
         if isNeeded || !abandoned.hasRun { abandoned.run(Deadline(MasterSession.briefTimeout)) }
     }
 
     private func dropStalePages(of nodes: [OpenInode]) {
-        for node in nodes where node.state.withLock({ $0.pages.hasStalePages }) {
+        for node in nodes where node.inspect({ $0.pages.hasStalePages }) {
             data.invalidations.request(node)
         }
     }

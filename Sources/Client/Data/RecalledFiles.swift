@@ -6,13 +6,19 @@ package import ClientPure
 package import ClientSessions
 import Platform
 
-extension DataPath: OpenFiles {
+package struct RecalledFiles: OpenFiles {
+    private let data: DataPath
+    private var table: OpenTable { data.table }
+    private var flusher: Flusher { data.flusher }
+
+    package init(_ data: DataPath) { self.data = data }
+
     package var inodes: [InodeID] { table.nodes.map(\.inode) }
-    package var written: [InodeID] { Set(flushList.nodes.map(\.inode)).sorted() }
+    package var written: [InodeID] { Set(flusher.unsettledFiles.map(\.inode)).sorted() }
     package func isOpen(_ inode: InodeID) -> Bool { table.isOpen(inode) }
 
     package func use(of inode: InodeID) -> FileUse? {
-        table.node(inode)?.state.withLock {
+        table.node(inode)?.inspect {
             FileUse(
                 inode: inode, volume: $0.label.volume, hasWriter: $0.handles.writers > 0,
                 isBusy: !$0.buffer.isClean || $0.writes.isWriting,
@@ -21,9 +27,7 @@ extension DataPath: OpenFiles {
         }
     }
     package func awaitLastWriter(of inode: InodeID, until end: Instant) {
-        table.node(inode)?.state.wait(atMost: end - BootClock.now()) {
-            $0.handles.writers == 0 ? () : nil
-        }
+        table.node(inode)?.wait(atMost: end - BootClock.now()) { $0.handles.writers == 0 }
     }
 
     package func settle(_ inode: InodeID, _ deadline: Deadline) throws(FileError) {
@@ -41,11 +45,11 @@ extension DataPath: OpenFiles {
 
     package func writeMappedPages(of inodes: [InodeID]) {
         let mapped = inodes.compactMap(table.node).filter { node in
-            node.state.withLock { $0.handles.mappers > 0 && $0.size > 0 }
+            node.inspect { $0.handles.mappers > 0 && $0.size > 0 }
         }
         // The kernel writes dirty pages before it drops them.
-        for node in mapped { node.state.withLock { $0.pages.order.noteChange() } }
-        invalidations.finish(mapped)
+        for node in mapped { node.outdateKernel() }
+        data.invalidations.finish(mapped)
     }
 
     package func dropClosed(_ inodes: [InodeID], isUrgent: Bool) {
@@ -57,26 +61,26 @@ extension DataPath: OpenFiles {
         -> Bool
     {
         guard let node = table.node(inode) else { return false }
-        try open(node.state.withLock { $0.isWritable })
-        node.state.withLock { $0.handles.countOpen() }
+        try open(node.inspect { $0.isWritable })
+        node.note { $0.handles.countOpen() }
         return true
     }
 
     package func adopt(_ attributes: Attributes, _ layout: Layout) -> CacheTag? {
-        table.node(attributes.inode)?.state.update { state in
-            state.adopt(attributes, layout, first: 0, count: 0)
+        table.node(attributes.inode)?.change { state in
+            state.adopt(attributes, layout, chunks: 0)
             return state.validity.tag
         }
     }
 
-    package func noteLostWriter() { invalidations.noteLostWriter() }
+    package func noteLostWriter() { data.invalidations.noteLostWriter() }
 
     package func reportLoss(of inodes: [InodeID], in directories: [InodeID], _ description: String)
     {
-        salvage.loseJournal(of: Set(inodes.filter { use(of: $0)?.hasWriter != true }))
-        losses.recordNames(in: directories)
-        for inode in inodes { losses.record(inode, .io, description, scope: .anyChange) }
+        data.losses.salvage.loseJournal(of: Set(inodes.filter { use(of: $0)?.hasWriter != true }))
+        data.losses.recordNames(in: directories)
+        for inode in inodes { data.losses.record(inode, .io, description, scope: .anyChange) }
         table.noteLoss(of: inodes)
-        budget.noteLoss()
+        data.losses.noteAny()
     }
 }

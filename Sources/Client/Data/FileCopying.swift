@@ -5,7 +5,6 @@
 // them.
 
 package import Base
-package import ClientData
 import ClientMetadata
 import ClientPure
 package import ClientSessions
@@ -30,7 +29,7 @@ extension FileEditor {
         if target.node.flags.contains(.immutable) { throw .notPermitted }
         // The servers can copy only data that they have.
         try data.flusher.settle(source.node, deadline)
-        let size = source.node.state.withLock { $0.size }
+        let size = source.node.size
         guard offset < size else { return 0 }
         let count = min(count, size - offset, Limits.fileSize - start, Self.most)
         var done: UInt64 = 0
@@ -58,7 +57,7 @@ extension FileEditor {
         // In a volume all bytes pass through the client, so this call spends no allowance.
         let turn = try beginWrite(through: target, at: start, .by(0), writes: false, deadline)
         defer { data.gate.end(turn) }
-        let truncation = node.state.withLock { state in
+        let truncation = node.note { state in
             state.writes.noteStart(at: start, size: state.size, isClean: state.buffer.isClean)
             return state.map.truncation
         }
@@ -76,10 +75,10 @@ extension FileEditor {
         }
         guard done > 0 else { return 0 }
         // The cell does not copy holes.
-        if source.node.flags.contains(.sparse) { node.state.withLock { $0.writes.notePunch() } }
+        if source.node.flags.contains(.sparse) { node.note { $0.writes.notePunch() } }
         try end(node, at: start + done)
         // A truncation by another client may have discarded the blocks.
-        return node.state.withLock { $0.map.truncation } == truncation ? done : 0
+        return node.inspect { $0.map.truncation } == truncation ? done : 0
     }
 
     /// Commits the new size and mtime, even if the caller is being killed.
@@ -91,7 +90,7 @@ extension FileEditor {
     }
 
     /// Copies up to the next block boundary of the source, or one piece if already at a boundary.
-    func copyThroughClient(
+    package func copyThroughClient(
         _ source: OpenFile, _ offset: UInt64, to target: OpenFile, _ start: UInt64, count: UInt64,
         _ cancellation: Cancellation?
     ) throws(FileError) -> UInt64 {

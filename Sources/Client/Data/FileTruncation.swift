@@ -1,15 +1,14 @@
 // Truncation, and the removal of lost data from beyond the end of a file.
 
-import Base
-import ClientData
+package import Base
 import ClientMetadata
 import ClientPure
-import ClientSessions
+package import ClientSessions
 import Platform
 
 extension FileEditor {
     /// Sets the size of a file, whether or not it is open.
-    func truncate(
+    package func truncate(
         _ inode: InodeID, to size: UInt64, _ deadline: Deadline
     ) throws(FileError) -> Attributes {
         if let node = data.table.node(inode) { return try truncate(node, to: size, deadline) }
@@ -21,7 +20,7 @@ extension FileEditor {
             return file
         } _: { (old) throws(FileError) in
             if size < old { try data.flusher.checkClosedFiles(deadline) }
-            if size > old, !grants.holds(.delegationSinceCreation, on: inode) {
+            if size > old, !grants.wasNeverShared(inode) {
                 _ = try truncateAtMasters(inode, to: Change.currentSize, deadline)
             }
             return try applyTruncation(inode, to: size, deadline).0
@@ -42,7 +41,7 @@ extension FileEditor {
 
     /// Truncates an open file. This client's writes are settled first, so the truncation follows
     /// them.
-    func truncate(
+    package func truncate(
         _ node: OpenInode, to size: UInt64, _ deadline: Deadline
     ) throws(FileError) -> Attributes {
         if node.inode.isHistorical { throw .readOnly }
@@ -50,8 +49,7 @@ extension FileEditor {
         let turn = try data.gate.beginOrdered(node, .upTo(size), thaws: false, deadline) {
             () throws(FileError) -> Bool in
             if size > 0 { try prepareGap(in: node, upTo: size, deadline) }
-            mayDestroy =
-                !grants.holds(.delegation, on: node.inode) || node.state.withLock { size < $0.size }
+            mayDestroy = !grants.holds(.delegation, on: node.inode) || size < node.size
             return mayDestroy && data.flushList.hasDeferred
         } wait: { () throws(FileError) in
             try data.flusher.settleClosedFiles(before: node.inode, deadline)
@@ -62,7 +60,7 @@ extension FileEditor {
         if size == 0, let emptied = try empty(node, deadline) { return emptied }
         try data.flusher.settle(node, deadline)
         let (attributes, layout) = try applyTruncation(node.inode, to: size, deadline)
-        return node.state.update { $0.adopt(attributes, layout, cutAt: size) }
+        return node.change { $0.applyTruncation(attributes, layout, to: size) }
     }
 
     /// Empties a delegated file and discards its writes, including those in flight. Returns nil if
@@ -86,7 +84,7 @@ extension FileEditor {
         return node.change { state in
             state.buffer.abandon(nil)
             state.writes.noteEmptied()
-            return state.adopt(attributes, layout, cutAt: 0)
+            return state.applyTruncation(attributes, layout, to: 0)
         }
     }
 
@@ -95,10 +93,10 @@ extension FileEditor {
     func prepareGap(in node: OpenInode, upTo end: UInt64, _ deadline: Deadline) throws(FileError) {
         try data.files.validate(node, deadline)
         let now = BootClock.now()
-        let (size, checked, failures) = node.state.withLock {
+        let (size, checked, failures) = node.inspect {
             ($0.size, $0.writes.tailCheckedAt, $0.buffer.failures)
         }
-        if end <= size || failures == 0 && grants.holds(.delegationSinceCreation, on: node.inode) {
+        if end <= size || failures == 0 && grants.wasNeverShared(node.inode) {
             return
         }
         if let checked,
@@ -108,9 +106,9 @@ extension FileEditor {
         }
         try data.flusher.settle(node, deadline)
         let trimmed = try truncateAtMasters(node.inode, to: Change.currentSize, deadline)
-        node.state.update { state in
+        node.change { state in
             if let (attributes, layout) = trimmed {
-                state.adopt(attributes, layout, first: 0, count: 1)
+                state.adopt(attributes, layout, chunks: 1)
             }
             state.writes.noteTailChecked(at: now)
         }

@@ -5,8 +5,7 @@
 // it are durable.
 
 package import Base
-package import ClientData
-import ClientMetadata
+package import ClientMetadata
 package import ClientSessions
 import Platform
 
@@ -19,7 +18,7 @@ package final class FileEditor: Sendable {
     private let closes = CloseLog()
     var grants: Grants { metadata.grants }
 
-    init(
+    package init(
         _ metadata: MetadataClient, _ data: DataPath, _ namespace: Namespace, _ locks: FileLocks,
         timeout: Interval?
     ) {
@@ -30,7 +29,7 @@ package final class FileEditor: Sendable {
     func deadline(_ cancellation: Cancellation?) -> Deadline { Deadline(timeout, cancellation) }
 
     /// Follows the close of a descriptor, whose writes later overwrites must wait for.
-    func noteClose(of file: OpenFile) {
+    package func noteClose(of file: OpenFile) {
         guard file.options.write, let home = grants.delegatedDirectory(of: file.inode) else {
             return
         }
@@ -83,7 +82,7 @@ package final class FileEditor: Sendable {
                 locks.endAppend(node.inode, in: node.session)
             }
         }
-        let start = appends ? node.state.withLock { $0.size } : offset
+        let start = appends ? node.size : offset
         guard fits(at: start) else { throw .tooLarge }
         // Fills take several round trips, which would prolong the pause of all writers.
         let written = try data.writer.write(
@@ -98,7 +97,7 @@ package final class FileEditor: Sendable {
     ) throws(FileError) -> WriteGate.Turn {
         try data.gate.beginOrdered(file.node, growth, writes: writes, deadline) {
             () throws(FileError) -> Bool in
-            if start > file.node.state.withLock({ $0.size }) {
+            if start > file.node.size {
                 try prepareGap(in: file.node, upTo: start, deadline)
             }
             return mustOrderOverwrite(through: file, at: start, isPunch: false)
@@ -111,7 +110,7 @@ package final class FileEditor: Sendable {
     /// descriptor's first overwrite, only closes in the file's own directory count. Otherwise every
     /// write of a database would wait for the files of unrelated programs.
     func mustOrderOverwrite(through file: OpenFile, at start: UInt64, isPunch: Bool) -> Bool {
-        let (size, stored) = file.node.state.withLock { ($0.size, $0.attributes.size) }
+        let (size, stored) = file.node.inspect { ($0.size, $0.attributes.size) }
         guard start < size else { return false }
         if let ordered = file.overwriteOrder,
             closes.last(in: isPunch ? nil : ordered.directory) <= ordered.close

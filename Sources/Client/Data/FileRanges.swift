@@ -1,7 +1,6 @@
 // fallocate: reserving and zeroing ranges of a file.
 
 package import Base
-package import ClientData
 import ClientMetadata
 package import ClientSessions
 import Platform
@@ -23,10 +22,10 @@ extension FileEditor {
             throw .notPermitted
         }
         if isZeroed {
-            file.node.state.withLock { $0.writes.notePunch() }
+            file.node.note { $0.writes.notePunch() }
             try clear(file, range, cancellation)
         } else {
-            let size = file.node.state.withLock { $0.size }
+            let size = file.node.size
             let new = range.clamped(to: min(size, range.upperBound)..<range.upperBound).count
             if new > 0, try metadata.ask(.statistics(), deadline(cancellation)).free < UInt64(new) {
                 throw .noSpace
@@ -45,7 +44,7 @@ extension FileEditor {
         if mustOrderOverwrite(through: file, at: range.lowerBound, isPunch: true) {
             try orderOverwrites(through: file, deadline)
         }
-        let end = min(range.upperBound, file.node.state.withLock { $0.size })
+        let end = min(range.upperBound, file.node.inspect { $0.size })
         let chunk = UInt64(Limits.chunk)
         var offset = range.lowerBound
         while offset < end {
@@ -75,7 +74,7 @@ extension FileEditor {
         let turn = try data.gate.begin(node, .upTo(size), deadline)
         defer { data.gate.end(turn) }
         try prepareGap(in: node, upTo: size, deadline)
-        while node.state.withLock({ $0.size < size }) {
+        while node.size < size {
             try data.flusher.settle(node, deadline)
             try data.gate.ensureWritable(node, deadline)
             _ = try data.flusher.extend(node, to: size, deadline)
