@@ -280,7 +280,7 @@ extension FakeCell {
                     if !isOpening { state.replies[number] = outcome }
                 }
                 let isLost = state.faults.losesChangeReply?(change) == true
-                return isLost ? [] : [MetadataReply.outcome(outcome).frame()]
+                return isLost ? [] : [reply(to: change, outcome, state).frame()]
             }
         }
     }
@@ -297,7 +297,7 @@ extension FakeCell {
         case .read(.attributes(let inode)):
             return .outcome(
                 state.files[inode].map { .entry($0.attributes) } ?? .failed(.stale))
-        case .session(.open(let inode)):
+        case .session(.open(let inode)), .session(.openForWriting(let inode)):
             guard state.sessions.contains(session) else { return .outcome(.sessionDead) }
             guard let file = state.files[inode] else { return .outcome(.failed(.stale)) }
             state.opened[inode, default: 0] += 1
@@ -326,6 +326,11 @@ extension FakeCell {
             return .volume(.recalls(exchange(&state.volume.recalls, with: [])))
         case .session(.wanted):
             return .wanted(state.wanted.filter { state.appenders[$0] == session }.sorted())
+        case .session(.abandoned(let version)):
+            return .abandoned(AbandonedFiles(fenceVersion: version, inodes: [], isComplete: true))
+        case .session(.writing): return .outcome(.done)
+        // This master takes no announcements of overwrites, which the current format needs.
+        case .read(.format): return .format(Release.previous.format)
         case .read(.statistics):
             return .statistics(CellStatistics(capacity: 1, free: 1, files: 1))
         default: return .outcome(.failed(.notSupported))
@@ -347,7 +352,7 @@ extension FakeCell {
         return layout
     }
 
-    private func place(_ inode: InodeID, _ index: UInt32, _ version: UInt32) -> LayoutChunk {
+    func place(_ inode: InodeID, _ index: UInt32, _ version: UInt32) -> LayoutChunk {
         LayoutChunk(
             chunk: ChunkID(inode: inode, index: index, version: version),
             set: SetID(rawValue: (inode.rawValue + UInt64(index)) % 4 + 1))

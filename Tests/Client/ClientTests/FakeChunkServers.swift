@@ -16,6 +16,15 @@ extension FakeCell {
                 let epoch = state.epochs[request.context.set] ?? Epoch(rawValue: 1)
                 return [WriteReply(status: status, epoch: epoch, number: .none).frame()]
             }
+        case .overlayWrite:
+            guard let request = try? OverlayWrite(frame) else { return [] }
+            // These servers fill no block themselves, so the client sends a separate fill.
+            let status = state.withLock { state in
+                let extent = request.write.extents[0]
+                let block = FakeState.Block(chunk: extent.chunk, block: extent.block)
+                return state.blocks[block] == nil ? .damaged : write(index, request.write, &state)
+            }
+            return [WriteReply(status: status, epoch: Epoch(rawValue: 1), number: .none).frame()]
         case .fillRequest:
             guard let request = try? FillRequest(frame) else { return [] }
             let status = state.withLock { fill(request.write, &$0) }

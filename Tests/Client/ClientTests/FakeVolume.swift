@@ -95,17 +95,37 @@ extension FakeCell {
             }
             (state.files[inode], state.volume.stamps[inode]) = (file, state.volume.barrier)
             return .opened(file.attributes, layout(inode, 0, 1, state))
+        case .overlay(let inode, let index, _):
+            let thawed = apply(.thaw(inode), session, &state)
+            guard case .opened(let attributes, _) = thawed, let file = state.files[inode] else {
+                return thawed
+            }
+            state.files[inode]?.chunks[index] =
+                file.chunks[index] ?? place(inode, index, file.truncation)
+            return .opened(attributes, layout(inode, 0, 1, state))
         default: break
         }
         return .done
+    }
+
+    /// The reply to an overlay also has the chunk's chain.
+    func reply(to change: Change, _ outcome: Outcome, _ state: FakeState) -> MetadataReply {
+        guard case .volume(.overlay(let inode, let index, _)) = change,
+            case .opened(let attributes, let layout) = outcome
+        else { return .outcome(outcome) }
+        return .volume(.overlay(attributes, layout, chain(of: inode, index, state)))
+    }
+
+    private func chain(of inode: InodeID, _ index: UInt32, _ state: FakeState) -> ChunkChain {
+        let frozen = index == 0 ? state.volume.frozen[inode] ?? [] : []
+        return ChunkChain(layout: layout(inode, index, 1, state), frozen: frozen)
     }
 
     func answer(_ query: VolumeQuery, _ state: inout FakeState) -> MetadataReply {
         if case .flushed = query { state.volume.confirmedFlushes += 1 }
         guard case .chain(let inode, let index) = query else { return .outcome(.done) }
         defer { exchange(&state.volume.afterChain, with: nil)?(&state) }
-        let frozen = index == 0 ? state.volume.frozen[inode] ?? [] : []
-        return .volume(.chain(ChunkChain(layout: layout(inode, index, 1, state), frozen: frozen)))
+        return .volume(.chain(chain(of: inode, index, state)))
     }
 
     func fill(_ request: WriteRequest, _ state: inout FakeState) -> ChunkStatus {
