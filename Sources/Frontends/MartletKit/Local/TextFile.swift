@@ -32,14 +32,20 @@ package struct TextFile {
         self.text = text
     }
 
-    /// `source` names the file in errors, and `failure` is their class if the file is not text.
-    private init(decoding path: String, from source: String, _ failure: MartletError.Kind)
+    /// `source` names the input in errors, and `failure` is their class if it is not text.
+    private init(_ bytes: [UInt8], from source: String, _ failure: MartletError.Kind)
         throws(MartletError)
     {
+        // The library follows a byte order mark only in a regular file. The input may be a pipe.
+        let copy: Descriptor
+        do { copy = try .privateFile(bytes) } catch {
+            throw MartletError(errno: error.code, "copying \(source) to memory")
+        }
+        defer { withExtendedLifetime(copy) {} }
         let text: String?
         do {
             var encoding = String.Encoding.utf8
-            text = try String(contentsOfFile: path, usedEncoding: &encoding)
+            text = try String(contentsOfFile: copy.path, usedEncoding: &encoding)
         } catch let error as CocoaError
             where [.fileReadUnknownStringEncoding, .fileReadCorruptFile].contains(error.code)
         {
@@ -57,20 +63,6 @@ package struct TextFile {
         self.init(text: text)
     }
 
-    /// The library decodes only regular files with UTF-8 names, so other input is copied to one.
-    private init(copying bytes: [UInt8], from source: String, _ failure: MartletError.Kind)
-        throws(MartletError)
-    {
-        let copy: Descriptor
-        do {
-            copy = try .privateFile(bytes)
-        } catch {
-            throw MartletError(errno: error.code, "copying \(source) to memory")
-        }
-        defer { withExtendedLifetime(copy) {} }
-        try self.init(decoding: copy.path, from: source, failure)
-    }
-
     /// `kind` names the expected content, for the error about a file of more than `bound` bytes.
     package init(
         reading path: String, bound: Int = 64 << 10, as kind: String? = nil,
@@ -78,14 +70,7 @@ package struct TextFile {
     )
         throws(MartletError)
     {
-        // This read enforces the bound, and reports an errno.
-        let bytes = try LocalFile.read(path, bound: bound, as: kind)
-        let isRegular = LocalFile.status(path).map { $0.st_mode & S_IFMT } == S_IFREG
-        if isRegular, path.utf8.elementsEqual(path.pathBytes) {
-            try self.init(decoding: path, from: path, failure)
-        } else {
-            try self.init(copying: bytes, from: path, failure)
-        }
+        try self.init(LocalFile.read(path, bound: bound, as: kind), from: path, failure)
     }
 
     /// At most 64 KiB of standard input; from a terminal, one line.
@@ -98,7 +83,7 @@ package struct TextFile {
             bytes += buffer[..<count]
             if count == 0 || isatty(0) == 1 { break }
         }
-        return try TextFile(copying: bytes, from: "standard input", .usage)
+        return try TextFile(bytes, from: "standard input", .usage)
     }
 
 }
