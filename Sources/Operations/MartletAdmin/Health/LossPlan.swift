@@ -97,8 +97,7 @@ package struct LossPlan {
         members = isEnough ? there.map(\.disk).sorted() : [primary]
         (self.primary, isTotal) = (primary, best == nil)
         former = isFormer ? best?.epoch : nil
-        needsAudit =
-            isFormer || overview.hosts.outdatedDisks.contains(primary)
+        needsAudit = isFormer || overview.hosts.outdatedDisks.contains(primary)
         absent = configuration.members.filter { member in
             isFormer || !there.contains { $0.disk == member }
         }

@@ -16,8 +16,7 @@ package struct VolumeReport: Report {
     /// Without `volumes`, it lists all.
     package init(_ service: VolumeService, _ volumes: [VolumeStatus]? = nil) throws(MartletError) {
         let volumes = if let volumes { volumes } else { try service.list().volumes }
-        self.init(
-            volumes, storage: try service.storage(of: volumes.map(\.volume.id)).volumes)
+        self.init(volumes, storage: try service.storage(of: volumes.map(\.volume.id)).volumes)
     }
 
     package func text(_ show: NameStyle) -> String {
@@ -79,7 +78,6 @@ extension VolumeStatus {
     }
 
     private var metadataText: String {
-        // Masters before protocol version 7 report no metadata.
         guard metadata.total > 0 else { return "-" }
         return Amounts.human(metadata.total)
             + (metadata.limit.map { " of \(Amounts.human($0))" } ?? "")

@@ -37,7 +37,7 @@ package struct Heartbeat: Hashable, Sendable {
     /// The sender's address; nil for the one in the log. Every heartbeat has it, because the
     /// receiver's log may be behind the sender's.
     var address: PeerAddress?
-    /// Encoded by the message's tag, because older releases know only heartbeats without it.
+    /// The tag of the message encodes it.
     var lease: LeaseSignal?
 
     func encode(into writer: inout ByteWriter) {

@@ -100,8 +100,6 @@ package struct PaxosNode: Hashable, Sendable {
     var reads = ReadIndex(peers: [], others: 0)
     /// The lease that this master has granted to another (M11).
     var grant: LeaseGrant
-    /// Whether this master requests a lease while it leads. All voters must support leases.
-    package var usesLease = false
     /// A message since the last tick may have changed the election.
     var hasNews = false
     private var wall = Timestamp.zero
@@ -401,7 +399,7 @@ package struct PaxosNode: Hashable, Sendable {
     mutating func beat(
         to audience: HeartbeatSchedule.Audience = .all, now: Instant, _ effects: inout [PaxosEffect]
     ) {
-        let wantsLease = usesLease && isServing && election.isHappy && leader?.handover == nil
+        let wantsLease = isServing && election.isHappy && leader?.handover == nil
         if !wantsLease { leader?.lease.release(now: now) }
         for neighbour in election.neighbours
         where audience == .all || !neighbour.isContent(now: now) {

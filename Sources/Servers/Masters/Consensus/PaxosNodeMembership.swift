@@ -151,7 +151,7 @@ extension PaxosNode {
         guard leader.isOpen else { throw Refusal(.changeOpen, UInt64(heir.id.rawValue)) }
         self.leader?.handover = Handover(to: heir.id, since: now)
         // This heartbeat releases the lease, so that the successor need not wait for its end.
-        if usesLease { beat(now: now, &effects) }
+        beat(now: now, &effects)
         self.leader?.handOver(acceptor, &effects)
     }
 

@@ -597,8 +597,8 @@ extension NodeLoop {
     /// same identity. Its host may have lost power.
     private static var silence: TimeAmount { .seconds(3) }
 
-    /// Refuses outdated servers, invalid client keys, duplicate identities, and connections from this
-    /// process itself.
+    /// Refuses outdated servers, invalid client keys, duplicate identities, and connections from
+    /// this process itself.
     package func admit(_ caller: ProvenPeer) -> Refused? {
         if let refusal = refusal(ofRelease: caller) {
             hosts.noteRefusal(of: caller, now: BootClock.now())

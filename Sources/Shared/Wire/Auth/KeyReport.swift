@@ -1,5 +1,5 @@
 // The cell keys that a server accepts. A server sends this on each connection with a master, when
-// the connection opens and when the keys change. It belongs to protocol version 6.
+// the connection opens and when the keys change.
 
 package import Base
 

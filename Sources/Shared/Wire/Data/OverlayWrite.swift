@@ -1,4 +1,4 @@
-// A partial write to an inherited block, together with its fill (V4). From protocol version 7 on.
+// A partial write to an inherited block, together with its fill (V4).
 
 package import Base
 

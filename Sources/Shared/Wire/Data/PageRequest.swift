@@ -1,4 +1,4 @@
-// A read of some pages of one block, for random direct I/O. From protocol version 6 on.
+// A read of some pages of one block, for random direct I/O.
 //
 // Invariant: a narrowed extent keeps the page checksums that its writer computed, so the reader
 // still verifies each byte from end to end.

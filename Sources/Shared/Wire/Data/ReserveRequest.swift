@@ -1,4 +1,4 @@
-// A layer worker's claim on the reserve of a full disk (C20). From protocol version 7 on.
+// A layer worker's claim on the reserve of a full disk (C20).
 
 package import Base
 

@@ -22,9 +22,3 @@ package struct AbandonedFiles: Hashable, Listed {
     package static let fields = Fields(
         Self.init, Field(\.fenceVersion), Field(\.inodes, atMost: listLength), Field(\.isComplete))
 }
-
-extension FileEnd {
-    /// With this `end`, a `look` fails as busy while another session has the file open for
-    /// writing. Only clients of protocol 7 send it.
-    package static let findsWriters: UInt64 = 2
-}

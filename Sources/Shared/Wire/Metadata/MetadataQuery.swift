@@ -26,7 +26,6 @@ package indirect enum MetadataQuery: Hashable, Sendable {
         default: nil
         }
     }
-
 }
 
 /// A query about the file system that any client may send, also without a session.

@@ -72,7 +72,6 @@ extension MetadataQuery {
             throw .invalid(field: "metadata query", value: UInt64(tag))
         }
     }
-
 }
 
 extension Read {

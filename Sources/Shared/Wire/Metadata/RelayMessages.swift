@@ -1,4 +1,4 @@
-// The frames of protocol version 7 with which a follower forwards a client's requests (C27).
+// The frames with which a follower forwards a client's requests (C27).
 //
 // A forwarded frame keeps its request id and its head. The routing data is in the payload, so the
 // largest request or reply still fits.

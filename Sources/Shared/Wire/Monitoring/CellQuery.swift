@@ -1,11 +1,10 @@
-// Operator queries of protocol version 6. They require the cell key.
+// Operator queries. They require the cell key.
 
 package import Base
 
 /// A read request about the cell as a whole. The `CellReply` case of the same name answers it.
 package enum CellQuery: Hashable, Coded {
     case diagnostics
-    /// Needs protocol version 7.
     case grayFaults
     /// One page of clients; an empty page is the last.
     case clients(after: SessionID)
@@ -28,7 +27,7 @@ package enum CellQuery: Hashable, Coded {
     case master
     /// Selects the chunks that a restore has orphaned.
     case orphans([LayoutChunk])
-    /// The live key with this number, as `CellReply.keys`. Needs protocol version 8.
+    /// The live key with this number, as `CellReply.keys`.
     case key(UInt64)
     case storage
     /// The groups with these identifiers or columns.

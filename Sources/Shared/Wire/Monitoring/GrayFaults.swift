@@ -1,4 +1,4 @@
-// The leader's list of servers, disks and clients that work only in part (protocol version 7).
+// The leader's list of servers, disks and clients that work only in part.
 
 package import Base
 

@@ -1,4 +1,4 @@
-// What the leader knows about the processes of a cell and their hosts (protocol version 8).
+// What the leader knows about the processes of a cell and their hosts.
 
 package import Base
 

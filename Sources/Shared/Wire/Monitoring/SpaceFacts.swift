@@ -1,4 +1,4 @@
-// What the leader lacks, and what an operator could free. From protocol version 7 on.
+// What the leader lacks, and what an operator could free.
 
 package import Base
 

@@ -1,4 +1,4 @@
-// The message of protocol version 7 with which the leader shares its timers with followers (C26).
+// The message with which the leader shares its timers with followers (C26).
 
 package import Base
 

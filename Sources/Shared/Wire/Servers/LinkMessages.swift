@@ -1,4 +1,4 @@
-// The message of protocol version 6 with which the leader tests links between chunk servers.
+// The message with which the leader tests links between chunk servers.
 
 package import Base
 

@@ -1,4 +1,4 @@
-// The message of protocol version 7 that tests the path to a master with large packets (C25).
+// The message that tests the path to a master with large packets (C25).
 
 package import Base
 

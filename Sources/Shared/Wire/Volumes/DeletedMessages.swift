@@ -1,5 +1,4 @@
-// Queries about deleted files, which require protocol version 7 and log format 4, and the requests
-// that a command without a key sends to a mount.
+// Queries about deleted files, and the requests that a command without a key sends to a mount.
 
 package import Base
 

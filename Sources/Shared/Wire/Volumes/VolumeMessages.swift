@@ -1,5 +1,5 @@
-// Queries about volumes and their replies, the leader's recalls of write leases, and its notice to
-// chunk servers. All require protocol version 6 or later.
+// Queries about volumes and their replies, the leader's recalls of write leases, and the receipts
+// of chunk servers.
 
 package import Base
 
@@ -295,7 +295,7 @@ package struct VolumeStatus: Hashable, Coded {
 }
 
 extension VolumeStatus: Supplemented {
-    /// The fields of protocol version 7.
+    /// The fields that the status's own encoding omits.
     package struct Supplement: Coded {
         fileprivate var volume: Volume.Supplement
         fileprivate var mirrorAgeSeconds: UInt64?

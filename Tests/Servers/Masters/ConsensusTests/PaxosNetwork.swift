@@ -83,12 +83,10 @@ struct PaxosNetwork {
     private(set) var messages = 0
     private var nextTag: UInt64 = 1
     private let ids: [MasterID]
-    private let usesLease: Bool
 
     init(count: Int, seed: UInt64, faults: Faults = Faults()) {
         random = SeededRandom(seed: seed)
         self.faults = faults
-        usesLease = seed % 2 == 1
         ids = (1...count).map { MasterID(rawValue: UInt16($0)) }
         members = Array(repeating: Member(), count: count)
         lives = Array(repeating: 0, count: count)
@@ -103,7 +101,6 @@ struct PaxosNetwork {
             id: ids[index], members: ids, records: members[index].records, hasRot: hasRot,
             seed: random.next(), now: now)
         members[index].node = node
-        members[index].node?.usesLease = usesLease
         members[index].delivered = 0
         members[index].base = members[index].records.count
     }

@@ -1,4 +1,4 @@
-// Queries of mounts with protocol 7, and registered opens (K13) that are resent.
+// Registered opens (K13) that are resent.
 
 import Base
 import Master
@@ -10,20 +10,10 @@ import Wire
     private let group: MasterGroup
     private let sessions: [SessionID]
     private let file: InodeID
-    private let term: UInt64
 
     init() throws {
         (group, sessions, file) = try MasterGroup.withFile()
-        term = try group.watch(sessions[1], id: 1_000_009)
-    }
-
-    @Test("A new leader tells a mount of protocol 7 that a silent session may be writing")
-    func silentWriter() throws {
-        group.crash(try #require(group.leader))
-        let reader = try #require(group.openSession(4))
-        group.run(milliseconds: 3_000)
-        let mark = FileEnd(inode: file, end: FileEnd.findsWriters, truncation: 0, modified: .zero)
-        #expect(group.query(.read(.look([mark])), reader) == .outcome(.extended([.failed(.busy)])))
+        _ = try group.watch(sessions[1], id: 1_000_009)
     }
 
     @Test("An open that is resent after a disconnect counts once")

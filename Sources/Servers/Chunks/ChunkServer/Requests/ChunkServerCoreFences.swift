@@ -60,8 +60,7 @@ extension ChunkServerCore {
             clients.permits.voided.learn(notice)
             hasVolumes = true
             fences.install(barrier: notice.lastBarrier, sets, now: now)
-            fences.sendReceipts(
-                to: notice.wantsReceipt ? master : nil)
+            fences.sendReceipts(to: notice.wantsReceipt ? master : nil)
         } catch {
             alarm("invalid volume notice from master \(master): \(error)")
         }

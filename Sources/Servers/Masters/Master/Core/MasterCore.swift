@@ -90,7 +90,6 @@ package struct MasterCore: NodeCore, Sendable {
     /// Runs the timers of Paxos. Turns that only serve requests or replicate entries skip this.
     @inline(never) private mutating func tick() {
         if let output = local.log.watchDamage(&context) { execute([output]) }
-        local.log.paxos?.usesLease = true
         stepPaxos(.tick(clocks.wall))
         local.roster.observe(&local.log, &context)
     }

@@ -211,8 +211,7 @@ extension Leader {
             let outcome = located(volumes.attributed(outcome, of: action), &context)
             var reply = MetadataReply.outcome(outcome)
             if case .client(let session, let number, _, let change) = action {
-                sharing.didApply(
-                    change, outcome, by: session, opens: opensFile, context)
+                sharing.didApply(change, outcome, by: session, opens: opensFile, context)
                 didApplyChange(change, number, of: session, address, local, &context)
                 reply = extendedReply(outcome, to: change, by: session, context)
                 if address.key != 0 {

@@ -256,12 +256,6 @@ extension Leader {
         {
             return .park(conflict)
         }
-        // A new leader does not know all writers until clients have confirmed their leases.
-        if case .read(.look(let files)) = queued.query, files.first?.end == FileEnd.findsWriters,
-            !sharing.knowsLeases(now: context.now)
-        {
-            return .refuse(.retry)
-        }
         guard case .session(.openForWriting(let file)) = queued.query else { return nil }
         return sharing.awaitWriters(
             of: file, by: queued.session, timeout: Limits.shareTerm, context.now)
@@ -314,8 +308,7 @@ extension Leader {
             sharing.addWriter(session, to: file, context)
             return reply
         case .abandoned(let version):
-            return .abandoned(
-                sharing.abandonedFiles(since: version, for: session, context))
+            return .abandoned(sharing.abandonedFiles(since: version, for: session, context))
         case .downgrade(let leases, let term):
             return .outcome(sharing.downgrade(leases, term: term, of: session, context))
         // A lease request reaches this point only if it has no name, and was not granted.
@@ -353,11 +346,6 @@ extension Leader {
         files.map { file in
             let outcome = context.metadata.tree.look(file)
             guard case .done(let attributes) = outcome else { return outcome }
-            if file.end == FileEnd.findsWriters,
-                sharing.mayHaveWriter(of: file.inode, beside: session, context)
-            {
-                return .failed(.busy)
-            }
             if file.end > 0, audit.hasLostData(attributes) { return .failed(.io) }
             guard file.modified != .zero,
                 sharing.writes.isWritten(attributes, after: file.modified, notBy: session),

@@ -27,13 +27,16 @@ extension Leader {
     func awaitedServers(_ local: LocalMaster, _ context: MasterContext) -> [Peer] {
         guard !context.isUpgraded else { return [] }
         let (cluster, isNew) = (context.metadata.cluster, context.metadata.isUntouched)
-        let masters = local.masters.members.map(\.id).filter { $0 != context.id }.map(Peer.master)
+        let masters = local.masters.members.map { Peer.master($0.id) }.filter {
+            context.isOutdated($0)
+                || !isNew && $0 != .master(context.id) && !context.isConnected($0)
+        }
         let used = Set(cluster.diskRecords.filter { cluster.setCount(on: $0.id) > 0 }.map(\.server))
         let servers = cluster.serverRecords.map(\.id)
         // The disks of one process run the same release.
         let connected = Set(servers.filter { context.isConnected(.server($0)) }.map(\.unit))
         var listed: Set<UInt64> = []
-        return masters.filter { context.isOutdated($0) || !context.isConnected($0) && !isNew }
+        return masters
             + servers.filter {
                 (context.isOutdated(.server($0))
                     || used.contains($0) && !connected.contains($0.unit))

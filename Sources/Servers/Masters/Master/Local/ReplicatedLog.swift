@@ -92,7 +92,7 @@ struct ReplicatedLog: Sendable {
         var writer = ByteWriter(capacity: 512)
         message.encode(into: &writer)
         var frame = Frame(kind: .paxos, head: writer.bytes)
-        // Padding is safe, because every release ignores the payload of a Paxos frame.
+        // The receiver ignores the payload of a Paxos frame.
         if case .heartbeat = message, let contact = paxos?.contact(with: master, now: context.now),
             paths.padsHeartbeat(to: master, contact, now: context.now)
         {

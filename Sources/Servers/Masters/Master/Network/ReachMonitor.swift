@@ -91,5 +91,4 @@ struct ReachMonitor: Sendable {
             return (follower, reason)
         }
     }
-
 }

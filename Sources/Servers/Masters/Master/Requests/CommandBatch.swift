@@ -15,8 +15,7 @@ enum CommandOrigin: Sendable {
     init(_ queued: QueuedChange) {
         var opensFile = false
         if case .create(let new) = queued.change { opensFile = new.kind == .file && new.isOpen }
-        self = .client(
-            queued.address, opensFile: opensFile)
+        self = .client(queued.address, opensFile: opensFile)
     }
 
     var address: ReplyAddress? {

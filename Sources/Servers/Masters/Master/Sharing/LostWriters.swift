@@ -81,9 +81,7 @@ struct LostWriters: Sendable {
 
     /// Records the files of the sessions that have just expired. This must precede the removal of
     /// their writers and of their delegations.
-    mutating func recordExpiries(
-        _ writers: FileWriters, _ context: MasterContext
-    ) {
+    mutating func recordExpiries(_ writers: FileWriters, _ context: MasterContext) {
         let newest = context.metadata.sessions.fenceVersion
         let count = newest - exchange(&recordedVersion, with: newest)
         guard count > 0, count <= Self.maxExpiries else { return }

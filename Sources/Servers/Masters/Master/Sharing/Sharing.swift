@@ -124,9 +124,7 @@ struct Sharing: Sendable {
         switch (change, outcome) {
         case (_, .created(let file, _)):
             if opens { files.open(file.inode, by: session) }
-            guard
-                files.holders(of: file.inode).contains(session)
-            else { break }
+            guard files.holders(of: file.inode).contains(session) else { break }
             writers.add(session, to: file.inode)
             writers.markTailClean(file.inode, fence: fence)
         case (.truncate(let file, Change.currentSize), .opened):
@@ -219,9 +217,7 @@ struct Sharing: Sendable {
 
     /// Follows the expiry and the fencing of sessions. Must precede `end` for an expired session,
     /// and the release of its delegations.
-    mutating func observeFences(
-        _ cluster: LiveCluster, _ context: MasterContext
-    ) {
+    mutating func observeFences(_ cluster: LiveCluster, _ context: MasterContext) {
         recordExpiries(context)
         lost.confirmFences(cluster, context)
     }
@@ -234,7 +230,9 @@ struct Sharing: Sendable {
 
     /// Whether another session may have the file open for writing. A client that died with the
     /// previous leader never registers its files, so it counts until its session has expired.
-    func mayHaveWriter(of file: InodeID, beside session: SessionID, _ context: MasterContext)
+    private func mayHaveWriter(
+        of file: InodeID, beside session: SessionID, _ context: MasterContext
+    )
         -> Bool
     {
         if writers.hasWriter(of: file, beside: session) { return true }

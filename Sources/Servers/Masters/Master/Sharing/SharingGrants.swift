@@ -157,8 +157,7 @@ extension Sharing {
         -> Change?
     {
         let now = context.now
-        let isEnabled =
-            context.metadata.tree.delegations.isEnabled == true
+        let isEnabled = context.metadata.tree.delegations.isEnabled == true
         func knowsOpenFiles() -> Bool { files.unknown(now: now).allSatisfy { $0 == session } }
         switch change {
         case .create where isEnabled: return change

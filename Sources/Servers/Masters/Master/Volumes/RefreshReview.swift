@@ -19,9 +19,7 @@ struct RefreshReview: Sendable {
 
     /// Proposes the next exemptions. Returns the sessions that must refresh. A session whose
     /// exemption fails to be chosen gets the recall with its next poll.
-    mutating func advance(
-        _ sharing: inout Sharing, _ context: inout MasterContext
-    ) -> [SessionID] {
+    mutating func advance(_ sharing: inout Sharing, _ context: inout MasterContext) -> [SessionID] {
         let previous = exchange(&reviewed, with: [:])
         var (holders, budget) = ([SessionID](), Self.turnBudget)
         for state in context.metadata.tree.conversions.running {

@@ -102,8 +102,7 @@ struct VolumeReport {
                 conflict: tree.volumes.conflict.flatMap { visible([$0])[0] })
         case .volumeAt(let directory):
             let found = [tree.volume(at: directory)].compactMap(\.self).filter(isVisible)
-            let conflict =
-                tree.conversions.conflict(at: directory)
+            let conflict = tree.conversions.conflict(at: directory)
             return .volumeDetails(
                 statuses(of: found), next: nil, isEnabled: tree.hasVolumes,
                 conflict: conflict.flatMap { visible([$0])[0] })

@@ -117,9 +117,7 @@ struct VolumeScheduler: Sendable {
     }
 
     /// Checks the preconditions that depend on the leader's unreplicated state.
-    private func refusal(
-        of change: VolumeChange, _ context: MasterContext
-    )
+    private func refusal(of change: VolumeChange, _ context: MasterContext)
         -> Outcome?
     {
         switch change {
@@ -248,9 +246,7 @@ struct VolumeScheduler: Sendable {
     }
 
     /// Recalls the delegations and the labels that conversions wait for (V9).
-    mutating func advanceConversions(
-        _ sharing: inout Sharing, _ context: inout MasterContext
-    ) {
+    mutating func advanceConversions(_ sharing: inout Sharing, _ context: inout MasterContext) {
         guard !context.metadata.tree.conversions.isEmpty else { return }
         for conversion in context.metadata.tree.conversions.running {
             sharing.recall(context.metadata.tree.obstacle(toWalkOf: conversion), context)

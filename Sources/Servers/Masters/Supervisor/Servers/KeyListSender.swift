@@ -63,5 +63,4 @@ struct KeyListSender: Sendable {
         if sortedList.version != list.version { sortedList = (list.version, list.ids.sorted()) }
         return sortedList.ids
     }
-
 }

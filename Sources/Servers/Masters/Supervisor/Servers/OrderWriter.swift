@@ -109,8 +109,7 @@ struct OrderWriter {
     ) {
         if context.metadata.tree.hasVolumes, context.isConnected(.server(server)) {
             let receipt = cluster.servers.table.read(server) { $0.receipt } ?? VolumeReceipt()
-            let notice = cluster.notices.next(
-                to: server, receipt: receipt, fences: fenceVersion)
+            let notice = cluster.notices.next(to: server, receipt: receipt, fences: fenceVersion)
             context.send(.server(server), notice)
         }
     }

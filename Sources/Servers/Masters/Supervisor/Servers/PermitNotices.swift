@@ -43,9 +43,7 @@ struct PermitNotices: Sendable {
     }
 
     /// The next notice to a server.
-    mutating func next(
-        to server: ServerID, receipt: VolumeReceipt, fences: UInt64
-    ) -> Frame {
+    mutating func next(to server: ServerID, receipt: VolumeReceipt, fences: UInt64) -> Frame {
         let (recipient, last) = (recipients[server] ?? Recipient(), voided.last?.time ?? start)
         recipients[server, default: Recipient()].sent = last
         let wantsReceipt =

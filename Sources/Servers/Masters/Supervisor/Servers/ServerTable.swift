@@ -27,7 +27,7 @@ struct Inventory: Sendable {
     /// Whether enough pages have arrived to treat an unreported set as missing from the server.
     var isSettled: Bool { isConfirmed || pages >= Self.pageLimit }
 
-    /// Counts one page of reported sets. A server sends only its first page until the leader replies.
+    /// Counts one page of reported sets. A server sends only one page until the leader replies.
     mutating func receive(sets count: Int, inReport number: UInt64) {
         pages += 1
         guard count < ServerReport.fullPage, !hasGap else { return }
