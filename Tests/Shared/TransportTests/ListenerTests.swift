@@ -101,7 +101,7 @@ struct ListenerTests {
         #expect(server.counters.statistics.refusedHandshakes == 1)
     }
 
-    @Test("An older protocol is refused with a remedy, whatever follows", arguments: [2, 3, 4])
+    @Test("An older protocol is refused with a remedy, whatever follows", arguments: [2, 5, 7])
     func version(version: UInt8) throws {
         let server = EchoServer()
         defer { server.stop() }
@@ -110,8 +110,8 @@ struct ListenerTests {
         caller.send(Frame(kind: .hello, head: [version, 0, 99]).bytes)
         let refusal = try #require(try caller.refusal())
         #expect(refusal.reason == .version)
-        #expect(refusal.text.hasPrefix("this release is too old"))
-        #expect(refusal.text.hasSuffix("upgrade martlet on the host that connects"))
+        #expect(refusal.text.hasPrefix("only release 0.3.0 can share a cell with this one"))
+        #expect(refusal.text.hasSuffix("stop the cell and upgrade all hosts at once"))
     }
 
     static let nonsense: [[UInt8]] = {

@@ -10,9 +10,11 @@ extension MasterGroup {
     /// Runs while the server at each key cannot reach the master at its value. Returns the number
     /// of leader changes.
     fileprivate func run(seconds: Int, blocking blocked: [Int: Int]) -> Int {
+        for server in servers { connect(server) }
         holds = { master, frame in
-            guard frame.kind == .report, let report = try? ServerReport(frame) else { return false }
-            return blocked[Int(report.server.rawValue) - 1] == master
+            let test = (try? PathProbe(frame)).flatMap { $0.step == .test ? $0.server : nil }
+            guard let server = test ?? (try? ServerReport(frame))?.server else { return false }
+            return blocked[Int(server.rawValue) - 1] == master
         }
         var last = leader
         var changes = 0
@@ -36,7 +38,7 @@ extension MasterGroup {
         // The followers must forget the visits from the start of the cell.
         group.run(milliseconds: 10_000)
         let first = try #require(group.leader)
-        #expect(group.run(seconds: 8, blocking: [0: first]) == 0)
+        #expect(group.run(seconds: 7, blocking: [0: first]) == 0)
         #expect(group.run(seconds: 20, blocking: [0: first]) == 1)
         let status = try #require(group.status())
         #expect(status.servers.count { $0.isUp } == 3)
@@ -81,10 +83,7 @@ extension MasterGroup {
         }
         group.servers[2].isUp = false
         group.run(milliseconds: 3_000)
-        for server in group.servers {
-            group.deliver(
-                .connected(.server(server.id), version: Release.current.version), to: 0)
-        }
+        for server in group.servers { group.connect(server) }
         run(confirming: [(0, 1), (1, 0)])
         group.servers[2].isUp = true
         run(confirming: [(0, 1), (1, 0)])
@@ -93,13 +92,12 @@ extension MasterGroup {
         #expect(!group.servers[2].views.isEmpty)
     }
 
-    @Test("If every master misses a server, the transfers end and the leader names the link")
+    @Test("If every master misses a server, the leader stays and names the link")
     func noFlapping() throws {
         let group = MasterGroup(masters: 3, servers: 3)
         group.run(milliseconds: 4_000)
         let blocked = [0: 0, 1: 1, 2: 2]
-        #expect(group.run(seconds: 45, blocking: blocked) <= 3)
-        #expect(group.run(seconds: 25, blocking: blocked) == 0)
+        #expect(group.run(seconds: 45, blocking: blocked) == 0)
         let leader = try #require(group.leader)
         let server = group.servers[leader].id
         let links = group.cores[leader]?.report?.repairDiagnostics.brokenLinks

@@ -48,10 +48,7 @@ private final class Neighbours {
     }
 
     func connect() {
-        for server in group.servers {
-            let version = Release.current.version
-            group.deliver(.connected(.server(server.id), version: version), to: 0)
-        }
+        for server in group.servers { group.connect(server) }
         group.run(milliseconds: 1_000)
     }
 

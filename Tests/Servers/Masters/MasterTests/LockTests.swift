@@ -93,10 +93,19 @@ extension MasterGroup {
         group.run(milliseconds: 10)
         #expect(group.replies[1_000_001] == .outcome(.done) && group.replies[1_000_002] == nil)
         // It is the second one's turn: who would wait does, and who would not may be quicker.
-        #expect(group.lock(sessions[0], 4, lock, waits: true) == lock)
+        let number = RequestNumber(rawValue: 4)
+        let early = MetadataRequest(
+            session: sessions[0], number: number, firstIncomplete: number,
+            change: .lock(lock, waits: true))
+        group.deliver(
+            early.frame(request: 1_000_003), from: .client(ConnectionID(rawValue: 9)),
+            to: try #require(group.leader))
+        group.run(milliseconds: 10)
+        #expect(group.replies[1_000_003] == nil)
         #expect(group.lock(sessions[1], 1, lock, waits: true) == nil)
         group.run(milliseconds: 1_100)
         #expect(group.replies[1_000_002] == .outcome(.held(sessions[1], lock)))
+        #expect(group.replies[1_000_003]?.plainOutcome == .held(sessions[1], lock))
         #expect(group.change(sessions[1], 2, .unlock([lock])) == .done)
         #expect(group.lock(sessions[0], 5, lock, waits: true) == nil)
     }

@@ -237,6 +237,12 @@ final class MasterGroup {
             .connected(
                 .master(MasterID(rawValue: UInt16(other + 1))), version: versions[other]))
     }
+    /// Tells every master that a chunk server has connected. The leader then also probes its links.
+    func connect(_ server: FakeServer, as release: Release = .current) {
+        for index in cores.indices {
+            deliver(.connected(.server(server.id), version: release.version), to: index)
+        }
+    }
     /// A master ends, and begins again as the newest release.
     func upgrade(_ index: Int) {
         crash(index)
@@ -355,6 +361,7 @@ final class MasterGroup {
                 observeNotices(server, notice)
                 if notice.wantsReceipt { confirm(notice.lastBarrier, by: server, to: index) }
             }
+            if let probe = try? PathProbe(frame) { answer(probe, from: index) }
             guard let orders = try? ServerOrders(frame) else { return }
             observeOrders(server, orders)
             guard let place = servers.firstIndex(where: { $0.id == server }), servers[place].isUp
@@ -372,6 +379,14 @@ final class MasterGroup {
             logLines.append(text)
             if isAlarm { alarms.append(text) }
         case .address, .measured: break
+        }
+    }
+
+    /// A server tests its path to every master on request, and reports each echo (C25).
+    private func answer(_ probe: PathProbe, from index: Int) {
+        let next = PathProbe(probe.step == .echo ? .passed : .test, server: probe.server)
+        for master in probe.step == .echo ? [index] : Array(cores.indices) {
+            post(from: .server(probe.server), to: master, next.frame())
         }
     }
 

@@ -2,6 +2,7 @@
 
 import Base
 import Master
+import MasterState
 import Node
 import Testing
 import Wire
@@ -26,6 +27,35 @@ extension MasterGroup {
     fileprivate var keyNames: [String] {
         guard case .cell(.keys(let keys)) = query(.firstKeyPage) else { return [] }
         return keys.map(\.name)
+    }
+    /// A cell of log format 2, which has no policy, with one set of `goal` replicas. Its master now
+    /// has the option --goal 1. With `isHostDown`, the last server has left the set. Unless the log
+    /// `showsEviction`, it tells only what a later checkpoint would.
+    fileprivate static func withoutPolicy(goal: Int, isHostDown: Bool, showsEviction: Bool) throws
+        -> MasterGroup
+    {
+        let group = MasterGroup(masters: 1, servers: 3, goal: 1)
+        let members = group.servers.prefix(goal).map(\.disk)
+        var set = SetConfiguration(
+            set: SetID(rawValue: 1), epoch: Epoch(rawValue: 1), primary: members[0],
+            members: members, minMembers: UInt8(min(2, goal)))
+        for index in 0..<goal {
+            group.servers[index].sets[set.set] = SetReport(
+                set: set.set, disk: members[index], epoch: set.epoch,
+                prepared: RecordNumber(rawValue: 5), hasRot: false, isServing: index == 0,
+                stored: 0, chunks: 0)
+            group.servers[index].sets[set.set]?.members = members
+        }
+        var log = group.servers.map(\.registration)
+        let first = isHostDown && !showsEviction ? members.dropLast() : members
+        log.append(.createSet(members: first, primary: set.primary, minMembers: set.minMembers))
+        if isHostDown {
+            group.servers[2].isUp = false
+            (set.epoch, set.members) = (Epoch(rawValue: 2), members.dropLast())
+            log.append(.changeEpoch(set, incarnations: [1, 1].map(Incarnation.init(rawValue:))))
+        }
+        try group.start(onLogOfFormat: 2, log)
+        return group
     }
     /// Creates a key that expires after so many seconds.
     fileprivate func allow(_ name: String, seconds: Int64) throws {
@@ -74,22 +104,8 @@ extension MasterGroup {
         "An upgrade with a low --goal keeps every replica, even if a host is down meanwhile",
         arguments: [(1, false), (2, false), (3, false), (3, true)])
     func upgrade(goal: Int, isHostDown: Bool) throws {
-        let group = MasterGroup(
-            masters: 3, servers: 3, goal: goal, checkpointEntries: 2, versions: [5, 5, 5])
-        try #require(group.run { $0.memberCounts == [goal] })
-        group.run(milliseconds: 1_000)
-        if isHostDown {
-            for set in group.servers[2].sets.keys.sorted() {
-                group.servers[2].sets[set]?.prepared = RecordNumber(rawValue: 5)
-            }
-            group.servers[2].isUp = false
-            try #require(group.run { $0.memberCounts == [2] })
-            // A session makes the log advance, so that checkpoints replace the earlier entries.
-            try #require(group.openSession(1) != nil)
-            group.run(milliseconds: 5_000)
-        }
-        group.adjust = { $0.goal = 1 }
-        for index in 0..<3 { group.upgrade(index) }
+        let group = try MasterGroup.withoutPolicy(
+            goal: goal, isHostDown: isHostDown, showsEviction: false)
         try #require(group.run { !$0.events(.setting).isEmpty })
         #expect(group.status()?.goal == UInt8(isHostDown ? 2 : goal))
         group.servers[2].isUp = true
@@ -101,14 +117,7 @@ extension MasterGroup {
 
     @Test("An upgrade recovers the goal from the log if the missing host never returns")
     func upgradeWithoutHost() throws {
-        let group = MasterGroup(masters: 3, servers: 3, versions: [5, 5, 5])
-        try #require(group.run { $0.memberCounts == [3] })
-        group.run(milliseconds: 1_000)
-        group.servers[2].isUp = false
-        try #require(group.run { $0.memberCounts == [2] })
-        group.run(milliseconds: 500)
-        group.adjust = { $0.goal = 1 }
-        for index in 0..<3 { group.upgrade(index) }
+        let group = try MasterGroup.withoutPolicy(goal: 3, isHostDown: true, showsEviction: true)
         try #require(group.run { !$0.events(.setting).isEmpty })
         #expect(group.status()?.goal == 3)
     }

@@ -17,9 +17,7 @@ final class VolumeGroup {
     /// With `hasReceipts` the leader also probes links, which the scripted servers ignore.
     init(goal: UInt8? = nil, hasReceipts: Bool = false, reportPause: Interval? = nil) throws {
         if let reportPause { group.reportPause = reportPause }
-        for server in group.servers where hasReceipts {
-            group.deliver(.connected(.server(server.id), version: Release.current.version), to: 0)
-        }
+        for server in group.servers where hasReceipts { group.connect(server) }
         session = try #require(group.openSession(1))
         group.run(milliseconds: 1_000)
         directory = try create("volume", in: .root, kind: .directory).attributes.inode
