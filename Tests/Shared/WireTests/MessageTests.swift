@@ -151,7 +151,7 @@ extension Samples {
     func vectors() {
         let request = MetadataRequest(session: .none, query: .read(.attributes(.root)))
         let numbers = [UInt8](repeating: 0, count: 24)
-        #expect(request.frame().head == numbers + [2, 1, 0, 0, 0, 0, 0, 0, 0])
+        #expect(request.frame().head == numbers + [65, 2, 1, 0, 0, 0, 0, 0, 0, 0])
         #expect(MetadataReply.outcome(.failed(.notFound)).frame().head == [1, 1, 2, 0])
         var attributes = ByteWriter()
         Attributes(inode: .root, kind: .file, mode: 0).encode(into: &attributes)
@@ -162,7 +162,7 @@ extension Samples {
     func markedReport() throws {
         var samples = Samples(seed: 78)
         var report = samples.listed(ServerReport.self)
-        #expect(report.frame().payloadLength == 0, "older masters refuse a payload")
+        #expect(report.frame().payloadLength == 0)
         report.medium = .hdd
         #expect(try ServerReport(headingOf: report.frame()).medium == .hdd)
         report.mark = LogMark(

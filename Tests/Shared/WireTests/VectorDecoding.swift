@@ -11,7 +11,7 @@ struct VectorCoding {
 
     static var byName: [String: VectorCoding] {
         [
-            "request": message(MetadataRequest.self), "reply": message(MetadataReply.self),
+            "request": request, "reply": message(MetadataReply.self),
             "report": message(ServerReport.self), "orders": message(ServerOrders.self),
             "audit": message(AuditRequest.self), "keys": message(KeyReport.self),
             "receipt": message(VolumeReceipt.self),
@@ -31,6 +31,18 @@ struct VectorCoding {
                 return (command, writer.bytes)
             },
         ]
+    }
+
+    /// A request is always encoded with a marker before its tag, but decodes without one too.
+    private static var request: VectorCoding {
+        VectorCoding { reader in
+            var (ahead, payload) = (reader, ByteReader([UInt8]()))
+            let value = try MetadataRequest(from: &reader, payload: &payload)
+            let hasMarker = try ahead.take(25).last == 65
+            var bytes = Array(value.frame().head)
+            if !hasMarker, bytes[24] == 65 { bytes.remove(at: 24) }
+            return ((value, hasMarker), bytes)
+        }
     }
 
     private static func message<Value: Message>(_: Value.Type) -> VectorCoding {
