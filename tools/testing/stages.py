@@ -11,8 +11,8 @@ from .jobs import PROGRAMS, ROOT, Job, Load, Stage
 from .records import Tree
 from .swift import CLUSTER, EVERYTHING, MANUAL, MARTLET, PRODUCT, Test, build, shell, tests_job
 
-# The releases from which a cell upgrades host by host.
-ROLLING_RELEASES = ("057c5a5", "a1e4cb6", "717aa68", "d6569d0")
+# The only release from which a cell upgrades host by host: 0.3.0.
+PREVIOUS_RELEASE = "d6569d0"
 # The stage ci omits these, because they take over a minute or tolerate no other load.
 SLOW_SCENARIOS = {
     *("many-power-cuts", "corrupt-two-logs", "clock-skew", "shifted-cell", "cut-off-writer"),
@@ -141,12 +141,11 @@ def is_long(test: Test) -> bool:
     )
 
 
-def upgrades() -> Iterator[Job]:
-    tests = [test for test in TESTS if test.find(UPGRADE)]
-    for commit in ROLLING_RELEASES:
-        release = Job(f"release {commit}", ("tools/testing/release", commit), Load.BUILD)
-        job = tests_job(commit, tests, f"MARTLET_OLDER={commit}", builds=(swift.BUNDLE, release))
-        yield replace(job, reads=(*job.reads, "tools/testing/release"))
+def upgrade() -> Job:
+    tests, commit = [test for test in TESTS if test.find(UPGRADE)], PREVIOUS_RELEASE
+    release = Job(f"release {commit}", ("tools/testing/release", commit), Load.BUILD)
+    job = tests_job(commit, tests, f"MARTLET_OLDER={commit}", builds=(swift.BUNDLE, release))
+    return replace(job, reads=(*job.reads, "tools/testing/release"))
 
 
 def page() -> Iterator[Job]:
@@ -252,9 +251,9 @@ def table(tree: Tree) -> list[Stage]:
         ),
         Stage(
             "upgrade",
-            "the host-by-host upgrade from each release, under load",
-            tuple(upgrades()),
-            needs=(machine.fuse, *map(machine.commit, ROLLING_RELEASES)),
+            "the host-by-host upgrade from the previous release, under load",
+            (upgrade(),),
+            needs=(machine.fuse, machine.commit(PREVIOUS_RELEASE)),
         ),
         Stage(
             "long",

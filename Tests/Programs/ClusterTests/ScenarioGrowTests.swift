@@ -33,7 +33,7 @@ import Testing
             ?? ""
     }
 
-    /// A mount of an older release and a new one take turns on the same files.
+    /// A mount of the previous release and a new one take turns on the same files.
     private func shareFiles(withOlder older: String, _ cell: Cell) throws {
         let newer = cell.folder + "/newer"
         try cell.mount(newer)
@@ -62,7 +62,7 @@ import Testing
         """
 
     @Test(
-        "From an older release to this one, server by server: one short stall each",
+        "From the previous release to this one, server by server: one short stall each",
         .enabled(if: !Scenario.older.isEmpty), arguments: Scenario.older)
     func upgrade(from release: String) throws {
         let built = try run([sources + "/tools/testing/release", release], limit: 3_600)
@@ -70,61 +70,66 @@ import Testing
         try Scenario.run("UPGRADE", program: older) { scenario in
             let cell = scenario.cell
             cell.program = Cell.program
-            let newSetting = ["settings", "trash-hours", "1"]
-            let hasVolumes = try !run([older, "--version"]).output.contains("protocol 5")
-            if !hasVolumes {
-                #expect(try cell.attempt(newSetting).errors.contains("upgrade all masters first"))
-            } else {
-                try run([older, "volume", "create", "/", "--yes", "--cell", cell.path])
-                try cell.martlet("snapshot", "create", "/", "before")
-            }
-            if try run([older, "--version"]).output.contains(/protocol [56]/) {
-                // The following runs of `up` would fail if this one were remembered.
-                let refused = try cell.attempt(["up", cell.path, "--s3", "27480"])
-                #expect(refused.status == 3 && refused.errors.contains("upgrade all masters"))
-            }
-            for server in cell.members where server != "mount" {
-                try cell.settled()
-                try cell.kill(server)
-                try cell.up()
-                try scenario.workload.progress(limit: 30)
-            }
+            try run([older, "volume", "create", "/", "--yes", "--cell", cell.path])
+            try cell.martlet("snapshot", "create", "/", "before")
+            try upgradeServers(scenario)
             try scenario.expectStalls(write: 5, read: 5)
-            try eventually("new formats are in use") {
-                try cell.attempt(newSetting).status == 0
-                    && cell.martlet("events").output.contains(
-                        "log format \(Release.current.format)")
-            }
             #expect(try cell.martlet("status").output.contains("goal 3"))
             try eventually("health names the mount, and no server, as left to upgrade") {
                 try cell.attempt(["health"]).output.contains(/older release client \d+ \(.*mnt\)/)
             }
             try cell.martlet("maintenance", "start", "chunkserver-1", "--for", "1s")
             try shareFiles(withOlder: cell.mount, cell)
-            if hasVolumes {
-                try cell.martlet("snapshot", "remove", "/", "before")
-                try cell.martlet("volume", "set", "/", "--keep-deleted", "0")
-            }
-            // Mounts of the older release go on with the old key.
+            try cell.martlet("snapshot", "remove", "/", "before")
+            try cell.martlet("volume", "set", "/", "--keep-deleted", "0")
+            // Mounts of the previous release go on with the old key.
             try cell.martlet("key", "rotate")
             try run([older, "ls", "/", "--cell", cell.path])
             try cell.kill(try cell.leader())
             try cell.up()
             try scenario.workload.progress(limit: 30)
-            if try run([older, "--version"]).output.contains("protocol 7") {
-                try encode(scenario, writtenBy: older)
-            }
+            try encode(scenario, writtenBy: older)
         }
     }
 
-    /// A code is refused until the mounts have been upgraded too.
+    /// Upgrades the masters, and then the chunk servers. The switch must wait for the last one.
+    private func upgradeServers(_ scenario: Scenario) throws {
+        let cell = scenario.cell
+        let newCommand = "m key new app --s3 1:1 --umask 022 -o app.key"
+        func isSwitched() throws -> Bool {
+            try cell.martlet("events").output.contains("log format \(Release.current.format)")
+        }
+        try cell.expect(newCommand, 9, "(the leader, which cannot name the others)")
+        #expect(
+            try cell.attempt(["health"]).output.contains(/older release master \d \(the leader/))
+        let servers = ["master-", "chunkserver-"].flatMap { kind in
+            cell.members.filter { $0.hasPrefix(kind) }.sorted()
+        }
+        for server in servers {
+            try cell.settled()
+            if server == servers.last {
+                try cell.expect(newCommand, 9, "upgrade and start \(server)\n")
+                #expect(try cell.attempt(["health"]).output.contains("older release \(server);"))
+            }
+            #expect(try !isSwitched(), "\(server) is not upgraded")
+            try cell.kill(server)
+            try cell.up()
+            try scenario.workload.progress(limit: 30)
+        }
+        try eventually("the log has the current format") { try isSwitched() }
+        try cell.shell(newCommand)
+    }
+
+    /// The mounts of the previous release read a coded file, and can be replaced in place.
     private func encode(_ scenario: Scenario, writtenBy older: String) throws {
-        let (cell, setCode) = (scenario.cell, "m volume set / --code 2+1 --cold-after 10s --yes")
+        let cell = scenario.cell
         try cell.shell("head -c 5000001 /dev/urandom > old; \(older) put old /old")
-        try cell.expect(setCode, 9, "older")
-        try cell.shell("m mount --restart mnt; m mount --restart mnt2")
-        try eventually("the code is set") { (try? cell.shell(setCode)) != nil }
-        try cell.shell("m volume wait /; m info /old | grep shards; cmp old mnt2/old")
+        try cell.shell("m volume set / --code 2+1 --cold-after 10s --yes")
+        try eventually("the file is coded", limit: 120) {
+            try cell.martlet("info", "/old").output.contains("shards")
+        }
+        try cell.shell("cmp old mnt2/old; m mount --restart mnt; m mount --restart mnt2")
+        try cell.shell("cmp old mnt/old")
         try scenario.workload.progress(limit: 30)
     }
 
