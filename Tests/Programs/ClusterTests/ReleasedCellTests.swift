@@ -1,5 +1,6 @@
 // Opens the cells that earlier releases stored (Tests/Programs/Released), and writes to them.
 
+import Base
 import Glibc
 import Testing
 
@@ -32,7 +33,10 @@ import Testing
 
     @Test(
         "A cell of an earlier release has every name, attribute and byte, and can be written",
-        arguments: ["7078c47.tar.gz", "057c5a5.tar.xz", "a1e4cb6.tar.xz", "717aa68.tar.xz"])
+        arguments: [
+            "7078c47.tar.gz", "057c5a5.tar.xz", "a1e4cb6.tar.xz", "717aa68.tar.xz",
+            "d6569d0.tar.xz",
+        ])
     func opens(archive: String) throws {
         let cell = try unpack(archive)
         defer { cell.remove() }
@@ -108,6 +112,28 @@ import Testing
             ("vol", "one"), ("vol", "two"), ("mirror", "one"), ("mirror", "two"), ("timed", "one"),
         ] {
             try expect("/\(volume)/.snapshots/\(name)", of: cell, like: "expected-\(name)", volume)
+        }
+    }
+
+    @Test("The snapshots and the coded file of release 0.3.0 are usable, also without one disk")
+    func codedFile() throws {
+        let cell = try unpack("d6569d0.tar.xz")
+        defer { cell.remove() }
+        try cell.up(["--mount", cell.mount])
+        try eventually("the log has the current format") {
+            try cell.martlet("events").output.contains("log format \(Release.current.format)")
+        }
+        #expect(try cell.martlet("info", "/coded/large").output.contains("2+1"))
+        for name in ["one", "two"] {
+            try expect("/vol/.snapshots/\(name)", of: cell, like: "expected-\(name)", name)
+        }
+        // Each new mount has empty caches. The loss of a data shard makes it decode the parity.
+        for server in 1...3 {
+            try cell.martlet("umount", cell.mount)
+            try cell.up(["--mount", cell.mount])
+            try cell.settled()
+            try cell.kill("chunkserver-\(server)")
+            try expect("/coded/.snapshots/before", of: cell, like: "expected-coded", "\(server)")
         }
     }
 
