@@ -43,8 +43,8 @@ import Testing
                 (["put", file, "/file/"], 1, "Not a directory"),
                 (["get", "/file", file + "/"], 1, "Not a directory"),
                 (["get", "/file", cell.folder + "/none/x"], 8, "none"),
-                (["volume", "create", "/v", "--yes", "--keep-deleted", "30"], 2, "30d"),
-                (["volume", "create", "/v", "--yes", "--cold-after", "7"], 2, "no unit"),
+                (["volume", "create", "/v", "--keep-deleted", "30"], 2, "30d"),
+                (["volume", "create", "/v", "--cold-after", "7"], 2, "no unit"),
                 (["key", "token", "--for", "2"], 2, "no unit"),
                 (["settings", "Repair-Delay", "10"], 2, "no unit"),
                 (["status", "--deadline", "-1"], 2, "a positive number"),
@@ -110,9 +110,13 @@ import Testing
             #expect(try cell.attempt(["ls", "/"]).status == 0)
 
             try cell.martlet("down", cell.path)
-            // The default deadline would exceed this limit.
-            let none = try cell.attempt(["ls", "/", "--deadline", "2"], limit: 25)
+            // The start of the program is measured too, because it is slow on a loaded machine.
+            let begin = now()
+            try run([Cell.program, "--version"])
+            let started = now()
+            let none = try cell.attempt(["ls", "/", "--deadline", "2"])
             #expect(none.status == 6, "\(none.errors)")
+            #expect(now() - started < 4 + (started - begin))
 
             let port = Int(firstNumber("127.0.0.1:", in: description))
             let mark = cell.path + "/taken"

@@ -98,8 +98,14 @@ import Testing
             try eventually("put has begun") {
                 try cell.attempt(["ls", "/put"]).output.contains("file-")
             }
-            try cell.kill(try cell.leader())
-            try cell.martlet("ls", "/put")
+            func listingTime() throws -> Double {
+                let begin = now()
+                try cell.martlet("ls", "/put")
+                return now() - begin
+            }
+            let (leader, usual) = try (cell.leader(), listingTime())
+            try cell.kill(leader)
+            #expect(try listingTime() < usual + 5)
             #expect(try put.wait().status == 0)
             try cell.martlet("get", "-r", "/put", cell.folder + "/got")
             #expect(TreeComparison.differences(tree, cell.folder + "/got") == [])

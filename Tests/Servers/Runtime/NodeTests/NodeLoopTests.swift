@@ -50,9 +50,11 @@ struct NodeLoopTests {
         let node = try ToyNode(master(1))
         defer { node.stop() }
         let (start, before) = (ContinuousClock.now, node.journal.stepCount)
-        for _ in 0..<30_000 where node.journal.stepCount < before + 15 { usleep(1_000) }
+        // The core asks for a turn every 20 ms. This thread counts sleeps of that length, which a
+        // loaded machine delays as much. The turns may take three times as long.
+        for _ in 0..<45 where node.journal.stepCount < before + 15 { usleep(20_000) }
         #expect(node.journal.stepCount >= before + 15)
-        // It asks for a turn every 20 ms. A few turns belong to its start.
+        // A few turns belong to the start.
         #expect(ContinuousClock.now - start >= .milliseconds(10 * 20))
     }
 
