@@ -46,7 +46,7 @@ extension Cell {
         try Cell.with(["--disks", "2"]) { cell in
             let (volume, file) = (cell.mount + "/v", cell.folder + "/recovered")
             let contents = (0..<8).map { noise(200_000, seed: $0) }
-            try cell.martlet("volume", "create", "/v", "--yes")
+            try cell.martlet("volume", "create", "/v")
             for (name, content) in contents.enumerated() {
                 try writeFile("\(volume)/\(name)", content, sync: true)
             }
@@ -95,7 +95,7 @@ extension Cell {
             try cell.expectExit(0, ["meta", "discard"], saying: "nothing to discard")
             try cell.martlet("meta", "dump", dump)
             try cell.martlet("put", dump, "/in-a-known-set")
-            try cell.martlet("volume", "create", "/v", "--goal", "2", "--yes")
+            try cell.martlet("volume", "create", "/v", "--goal", "2")
             try cell.martlet("put", dump, "/v/late")
             // A checkpoint of the masters makes the leader archive at once.
             try cell.martlet("meta", "dump", dump + "-2")

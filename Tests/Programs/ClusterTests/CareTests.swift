@@ -179,7 +179,7 @@ import Testing
                 #expect(answer.contains(" 40"), "\(question): \(answer)")
             }
             #expect(try cell.martlet("ls", "/").output == "a b\n")
-            try cell.shell("m volume create /plans --yes; m key new secret --path /plans")
+            try cell.shell("m volume create /plans; m key new secret --path /plans")
             try cell.shell("m ls / --key secret.key")
             func metrics(key: String) throws -> String {
                 try (1...3).map {

@@ -22,7 +22,7 @@ extension Cell {
     func lifeOfStripes() throws {
         try Cell.with(["--masters", "1", "--disks", "3"], repairDelay: 600) { cell in
             var bytes = noise(5 << 20, seed: 1)
-            try cell.martlet("volume", "create", "/v", "--yes")
+            try cell.martlet("volume", "create", "/v")
             try writeFile(cell.mount + "/v/file", bytes, sync: true)
             try cell.martlet(
                 "chunkserver", "media", "chunkserver-1", "chunkserver-2", "chunkserver-3", "ssd")

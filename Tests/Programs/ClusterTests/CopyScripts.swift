@@ -119,7 +119,7 @@ enum CopyScripts {
 
     /// Every command that takes a path checks its caller.
     static let permissions = #"""
-        $M volume create /v --yes
+        $M volume create /v
         $M mkdir --owner 1001:100 /v/ann; $M mkdir --owner 1002:100 /v/bob
         install -d -o 1001 -m 700 private; install -o 1001 -m 644 five private/f
         install -o 1001 -m 600 five closed; ann put -r private closed five /v/ann/

@@ -52,7 +52,7 @@ private struct ModelFile {
     @Test("Space returns after a snapshot is removed, and a change of goal moves the data")
     func mergesAndGoals() throws {
         try Cell.with { cell in
-            try cell.martlet("volume", "create", "/v", "--yes", "--keep-deleted", "0")
+            try cell.martlet("volume", "create", "/v", "--keep-deleted", "0")
             var file = try ModelFile(cell.mount + "/v/file", size: size)
             try cell.martlet("snapshot", "create", "/v", "old")
             let old = file.bytes
@@ -90,7 +90,7 @@ private struct ModelFile {
     @Test("In a full cell, health names the snapshots, and removing them frees space")
     func fullCell() throws {
         try Cell.with(["--capacity", "128MiB"]) { cell in
-            try cell.martlet("volume", "create", "/v", "--yes")
+            try cell.martlet("volume", "create", "/v")
             var file = try ModelFile(cell.mount + "/v/file", size: size)
             try cell.martlet("snapshot", "create", "/v", "old")
             try file.overwrite(0..<size / 2)
@@ -115,7 +115,7 @@ private struct ModelFile {
     @Test("A merge copies a block whose loss was accepted as lost, and keeps the other blocks")
     func lostBlock() throws {
         try Cell.with(["--chunkservers", "3"]) { cell in
-            try cell.martlet("volume", "create", "/v", "--yes", "--keep-deleted", "0")
+            try cell.martlet("volume", "create", "/v", "--keep-deleted", "0")
             var file = try ModelFile(cell.mount + "/v/file", size: size)
             try cell.martlet("snapshot", "create", "/v", "old")
             try file.overwrite(0..<size / 2)
@@ -146,7 +146,7 @@ private struct ModelFile {
     @Test("A deep chain is flattened, and every snapshot keeps its content")
     func deepChain() throws {
         try Cell.with { cell in
-            try cell.martlet("volume", "create", "/v", "--yes")
+            try cell.martlet("volume", "create", "/v")
             let (count, length) = (Limits.flattenedDepth, 2 * Limits.flattenedDepth * Limits.block)
             var file = try ModelFile(cell.mount + "/v/file", size: length)
             var sums: [Checksum] = []

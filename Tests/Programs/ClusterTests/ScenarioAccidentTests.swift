@@ -74,7 +74,7 @@ extension Cell {
     func lostBase() throws {
         try Cell.withOneReplica { cell, _ in
             let replicate = "m volume replicate /v --to \(cell.path):/w"
-            try cell.shell("m volume create /v --yes; m volume create /w --goal 3; m put data /v")
+            try cell.shell("m volume create /v; m volume create /w --goal 3; m put data /v")
             let server = try cell.place(of: "/v/data").primary
             try cell.shell("m snapshot create /v one; " + replicate)
             try cell.up(["--mount", cell.mount])
@@ -95,7 +95,7 @@ extension Cell {
     func lostMirror() throws {
         try Cell.withOneReplica { cell, _ in
             let replicate = "m volume replicate /v --to \(cell.path):/w"
-            try cell.shell("m volume create /v --goal 3 --yes; m volume create /w; m put data /v")
+            try cell.shell("m volume create /v --goal 3; m volume create /w; m put data /v")
             try cell.shell("m snapshot create /v one")
             #expect(try !cell.shell(replicate + " 2>&1").contains("lost data"))
             try cell.kill(try cell.place(of: "/w/data").primary)
@@ -214,7 +214,7 @@ extension Cell {
         "Empty masters show no empty file system", .enabled(if: Scenario.isChosen("empty-masters")))
     func emptyMasters() throws {
         try Cell.withOneReplica { cell, _ in
-            try cell.shell("m volume create /v --yes; m volume create /w; m snapshot create /v one")
+            try cell.shell("m volume create /v; m volume create /w; m snapshot create /v one")
             let replicate = "m volume replicate /v --to \(cell.path):/w"
             try cell.shell(replicate + "; m snapshot send /v one > stream; m meta dump checkpoint")
             try cell.awaitArchive()
@@ -330,7 +330,7 @@ extension Cell {
             let (there, back) = ("/v --to \(cell.path):/w", "/w --to \(cell.path):/v")
             try cell.shell(
                 """
-                m volume create /v --yes; m volume create /v/d --size 1M; m volume create /v/d/deep
+                m volume create /v; m volume create /v/d --size 1M; m volume create /v/d/deep
                 m volume create /w; mkdir mnt/v/d/x mnt/v/d/deep/x
                 for f in top d/{kept,gone,x/old} d/deep/x/old; do echo $f > mnt/v/$f; done
                 head -c 700K /dev/urandom > mnt/v/d/big; m snapshot create /v/d own

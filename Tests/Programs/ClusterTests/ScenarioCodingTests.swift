@@ -9,7 +9,7 @@ extension Cell {
         throws
     {
         try with(["--masters", "1", "--disks", "3"] + options, repairDelay: 3) { cell in
-            try cell.shell("m volume create /v --keep-deleted 0 --yes; mkdir want")
+            try cell.shell("m volume create /v --keep-deleted 0; mkdir want")
             try body(cell)
         }
     }

@@ -36,7 +36,7 @@ import Testing
         for n in bases: os.ftruncate(files[n], bases[n])
         # The files are open, and one has buffered data, while the directory becomes a volume.
         os.write(files['/d/small'], b'early'); model['/d/small'] += b'early'
-        martlet('volume', 'create', '/v', '--yes')
+        martlet('volume', 'create', '/v')
         def check(root, expected):
             for n in bases:
                 with open(root + n, 'rb') as f:

@@ -9,7 +9,7 @@ import Testing
     func busyKey() throws {
         try Cell.with(mounted: false) { cell in
             let count = Scenario.isFull ? ClientKey.bound + 3 : 3
-            try cell.martlet("volume", "create", "/team", "--yes")
+            try cell.martlet("volume", "create", "/team")
             for name in (1..<count).map({ "idle-\($0)" }) + ["writer"] {
                 try cell.martlet(
                     "key", "new", name, "--path", "/team", "--no-root-squash", "-o",

@@ -23,7 +23,7 @@ extension Cell {
                     for text in sys.argv[2].split(";"): row = db.execute(text).fetchone()
                     print(*row or [], flush=True); exec(sys.argv[3])' "$1" "$2" "${3-db.close()}"
             }
-            m volume create /v --yes; cd $top/mnt/v
+            m volume create /v; cd $top/mnt/v
 
             """
         try run(["bash", "-c", prelude + script], environment: ["MARTLET_CELL": path])

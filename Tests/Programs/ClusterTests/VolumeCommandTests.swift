@@ -35,7 +35,7 @@ extension Cell {
     func makeTree() throws {
         try shell(
             """
-            m volume create /v --yes; cd mnt/v
+            m volume create /v; cd mnt/v
             mkdir -p a/b/c d gone/deep todir; echo 1 > a/b/c/f; echo 2 > d/x; echo 3 > d/y
             echo 4 > gone/deep/f; ln gone/deep/f gone/g; echo 5 > tofile; echo 6 > linked
             ln linked d/link; ln -s a/b symlink; touch empty; echo 7 > todir/f; echo 8 > reused
@@ -66,10 +66,19 @@ extension Cell {
 @Suite(.serialized) struct VolumeCommandTests {
     private let small = ["--masters", "1", "--chunkservers", "1", "--goal", "1"]
 
+    @Test("The first volume and the first code need no --yes, but the option is accepted")
+    func firstVolume() throws {
+        try Cell.with(mounted: false) { cell in
+            try cell.shell("m volume create /v --goal 2; m volume set /v --code 2+1")
+            #expect(try cell.martlet("volume", "list").output.contains("2+1"))
+            try cell.shell("m volume create /w --yes")
+            try cell.expect("m volume set /w --code 2+1", 9, "--yes")
+        }
+    }
+
     @Test("A tree comes back after rm -rf, and bad input changes nothing")
     func deletedFiles() throws {
         try Cell.with(small) { cell in
-            try cell.expect("m volume create /v", 9, "--yes")
             try cell.makeTree()
             try cell.shell(
                 """
@@ -159,7 +168,7 @@ extension Cell {
         try Cell.with(small) { cell in
             try Cell.with(small) { far in
                 try cell.shell(
-                    "ln -s \(far.mount) far; m volume create /v --yes --cell \(far.path)")
+                    "ln -s \(far.mount) far; m volume create /v --cell \(far.path)")
                 try cell.makeTree()
                 try cell.changeTree()
                 try cell.shell(

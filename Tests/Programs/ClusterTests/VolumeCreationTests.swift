@@ -14,7 +14,7 @@ extension VolumeCommandTests {
             let states = try cell.shell(
                 """
                 each() { printf '/t/%s\\n' "${@:2}" | xargs -P8 -n1 \(cell.program) $1 >/dev/null; }
-                each 'volume create --yes' {1..8}; each 'volume remove' {3..6}
+                each 'volume create' {1..8}; each 'volume remove' {3..6}
                 m volume list | grep -o '^/t/.' | sort
                 """)
             #expect(states == "/t/1\n/t/2\n/t/7\n/t/8\n")
@@ -25,7 +25,7 @@ extension VolumeCommandTests {
     @Test("Creating an existing volume names the command that applies the settings")
     func repeatedCreation() throws {
         try Cell.with(["--masters", "1", "--chunkservers", "1", "--goal", "1"]) { cell in
-            try cell.martlet("volume", "create", "/a b", "--yes")
+            try cell.martlet("volume", "create", "/a b")
             let sized = try cell.attempt(["volume", "create", "/a b", "--size", "1MiB"])
             #expect(sized.status == 9)
             #expect(sized.errors.contains("not applied: run martlet volume set '/a b' --size 1MiB"))

@@ -45,7 +45,7 @@ extension Cell {
         try Cell.with(small) { cell in
             try cell.shell(
                 """
-                m volume create /o --yes; m volume create /o/v; m volume create /o/v/n
+                m volume create /o; m volume create /o/v; m volume create /o/v/n
                 head -c 60K /dev/urandom > data; m put data /o/v/n/a; echo 1 | m put - /o/v/n/b
                 m snapshot create /o/v s; m rm /o/v/n/a; m volume create /o/v/.late
                 """)
@@ -77,7 +77,7 @@ extension Cell {
             // Each level of directories takes a request of its own.
             try cell.shell(
                 """
-                m volume create /v --yes --files 401; m volume create /c --files 402
+                m volume create /v --files 401; m volume create /c --files 402
                 mkdir -p mnt/v/$(printf 'd/%.0s' {1..400}); m snapshot create /v s; rm -r mnt/v/d
                 """)
             try cell.kill("snapshot restore /v s", at: 200, leaving: "[[ -d mnt/v/d ]]")
@@ -117,7 +117,7 @@ extension Cell {
         try Cell.with(small) { cell in
             try cell.shell(
                 """
-                for v in v near far; do m volume create /$v --yes --size 400K --files 5; done
+                for v in v near far; do m volume create /$v --size 400K --files 5; done
                 for f in a b c d; do head -c 100K /dev/urandom > mnt/v/$f; done
                 m snapshot create /v one; m snapshot send /v one > one
                 m snapshot receive /near < one; m snapshot send /near one > other
@@ -161,7 +161,7 @@ extension Cell {
                     try (other ?? cell).value(
                         "*(s['id'] for s in j['snapshots'] if s['holds'])", of: "snapshot list /v")
                 }
-                try far.shell("m volume create /v --yes; ln -s \(far.mount) \(cell.folder)/far")
+                try far.shell("m volume create /v; ln -s \(far.mount) \(cell.folder)/far")
                 try cell.makeTree()
                 try cell.shell("m snapshot send /v one > \(far.folder)/one")
                 try far.expect("head -c 8M one | m snapshot receive /v", 1, "--resume")

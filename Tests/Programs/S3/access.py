@@ -244,7 +244,7 @@ def private_stays_closed(stage):
 def closed_snapshots(stage):
     """An object that is closed now is closed in its snapshots (V38)."""
     (bucket, s3), (_, stranger) = shared_bucket(stage), client(stage, owner=STRANGER)
-    martlet("volume", "create", stage.root + bucket.path, "--yes")
+    martlet("volume", "create", stage.root + bucket.path)
     keys = "closed", "d/a", "open", "replaced"
     for key in keys:
         s3("PUT", bucket / key, b"content").ok()

@@ -355,7 +355,7 @@ def check(histories):
     if os.geteuid() == 0:
         os.setgroups([])
     os.umask(0o022)
-    martlet("volume", "create", "/v", "--yes")
+    martlet("volume", "create", "/v")
     with gateway() as s3, ThreadPoolExecutor(THREADS) as pool:
         faults = list(filter(None, pool.map(partial(play, s3), itertools.count(), histories)))
         assert not faults, "\n".join([f"{len(faults)} of {len(histories)} fail:", *faults])

@@ -37,7 +37,7 @@ a, b = FIRST + "/v", SECOND + "/v"
 
 
 def shared_files():
-    martlet("volume", "create", "/v", "--yes")
+    martlet("volume", "create", "/v")
     martlet("volume", "set", "/v", "--size", "100MiB")
     put(a + "/old", b"x" * (1 << 20))
     os.link(a + "/old", a + "/link")
@@ -111,7 +111,7 @@ def shared_files():
 
 
 def resized_file():
-    martlet("volume", "create", "/v", "--yes")
+    martlet("volume", "create", "/v")
     log = open(a + "/f", "ab", 0)
 
     def append(data=b"y"):
@@ -156,7 +156,7 @@ def resized_file():
 
 
 def contended_name():
-    martlet("volume", "create", "/v", "--yes")
+    martlet("volume", "create", "/v")
 
     def replace(content):
         put(a + "/t", content)
@@ -177,7 +177,7 @@ def contended_name():
 
 
 def snapshot_directory():
-    martlet("volume", "create", "/v", "--yes")
+    martlet("volume", "create", "/v")
 
     def entries(path):
         f, page, found = os.open(path, os.O_RDONLY), ctypes.create_string_buffer(4096), {}
@@ -294,7 +294,7 @@ def is_blocked(process):
 
 
 def killed_mount():
-    martlet("volume", "create", "/v", "--yes")
+    martlet("volume", "create", "/v")
     put(a + "/f", b"x" * (9 << 20))
     martlet("sync", FIRST)
     for is_guarded in True, False:

@@ -66,7 +66,7 @@ def warm(path):
 
 
 def prepare():
-    martlet("volume", "create", "/v", "--yes")
+    martlet("volume", "create", "/v")
     os.mkdir(a + "/d")
     os.mkdir(a + "/v/d")
 
