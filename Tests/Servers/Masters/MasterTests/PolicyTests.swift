@@ -53,6 +53,10 @@ extension MasterGroup {
             group.servers[2].isUp = false
             (set.epoch, set.members) = (Epoch(rawValue: 2), members.dropLast())
             log.append(.changeEpoch(set, incarnations: [1, 1].map(Incarnation.init(rawValue:))))
+            for index in 0..<2 {
+                group.servers[index].sets[set.set]?.epoch = set.epoch
+                group.servers[index].sets[set.set]?.members = set.members
+            }
         }
         try group.start(onLogOfFormat: 2, log)
         return group

@@ -95,8 +95,11 @@ extension MasterGroup {
     @Test("A new cell starts with the current format and with journals, even without one master")
     func newCell() throws {
         let group = MasterGroup(masters: 3)
-        group.crash(2)
-        group.upgrade(masters: 0..<2, connecting: 0..<0)
+        // The first election needs every master (M18), so each one only loses a connection.
+        for index in 0..<3 {
+            let other = MasterID(rawValue: index == 2 ? 1 : 3)
+            group.deliver(.disconnected(.master(other)), to: index)
+        }
         #expect(group.format == Release.current.format)
         let opened = group.change(.none, 0, .openSession(nonce: 1, label: "test"))
         guard case .session(let session, _)? = opened else { throw FileError.io }
