@@ -123,11 +123,8 @@ package struct TreeDecoder: Sendable {
             throw Self.wrong("generation of an inode", UInt64(record.generation))
         }
         if record.kind == .directory { record.auxiliary = tree.directories.add() }
-        if record.kind == .file {
-            tree.fileBytes += UInt128(record.size)
-            if let set = record.firstSet { chunks[set, default: 0] += 1 }
-        }
-        tree.inodes.restore(record)
+        if let set = record.firstSet { chunks[set, default: 0] += 1 }
+        tree.restoreRecord(record)
         names.append(0)
     }
 
@@ -157,9 +154,7 @@ package struct TreeDecoder: Sendable {
         guard !isDirectory || names[slot] == 1 && tree.inodes[slot].place == parent else {
             throw Self.wrong("name of a directory", cookie)
         }
-        if !isDirectory {
-            tree.homes.restore(inode, &tree.inodes[slot], in: InodeID(rawValue: parent))
-        }
+        if !isDirectory { tree.placeLink(slot, in: InodeID(rawValue: parent)) }
         let entry = Dentry(cookie: cookie, inode: inode, name: name)
         let place = tree.inodes[directory].auxiliary
         guard tree.directories[place].restore(entry) else {

@@ -99,7 +99,7 @@ extension FileTree {
         case .label:
             let slot = try reader.read(UInt64.self)
             guard slot > 0, slot <= inodes.lastSlot else { return false }
-            inodes.setVolume(Int(slot), to: try reader.get())
+            self[Int(slot)].volume = try reader.get()
             history[Int(slot)] = Stamps(inode: try reader.get(), content: try reader.get())
         case .lease: leases.put(try reader.get(), &volumes)
         case .conversion, .pendingDirectory, .concurrentConversion, .conversionVisit, .linkConflict:
@@ -212,13 +212,13 @@ extension FileTree {
         return history.head(head.key) != nil
     }
 
-    /// Recomputes the usage of the volumes and the reference counts of frozen chunks.
+    /// Recomputes the hidden inodes, the surcharges and the reference counts of frozen chunks.
     mutating func finishVolumes() -> Bool {
         guard hasVolumes else { return true }
         for slot in 1...inodes.lastSlot where inodes[slot].kind != nil {
-            recount(inodes.id(slot))
-            if isHidden(slot) { continue }
-            volumes.count(used: inodes[slot].usage, in: inodes[slot].volume, &+)
+            let inode = inodes.id(slot)
+            if inodes[slot].links == 0 { self[slot].isHidden = orphans.holderCount(of: inode) == 0 }
+            recount(inode)
         }
         return layers.finishRestore()
     }

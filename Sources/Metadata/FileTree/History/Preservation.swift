@@ -81,15 +81,17 @@ extension FileTree {
     /// Freezes the writable chunks. The higher truncation number gives their successors new
     /// identifiers, and makes readers fetch the layout again.
     mutating func freeze(_ slot: Int, only wanted: [LayoutChunk]? = nil) {
-        let (record, file) = (inodes[slot], inodes.id(slot))
+        let file = inodes.id(slot)
+        var record = inodes[slot]
         let own = wanted ?? chunks.layout(of: file, record, first: 0, count: .max).chunks
-        chunks.remove(own, of: file, &inodes[slot])
+        chunks.remove(own, of: file, &record)
         for place in own {
             var chunk = record.freezing(place)
             if hasCodes { chunk.stamp = history[slot].content }
             if chunk.length > 0 { layers.freeze(chunk) } else { chunks.release(place) }
         }
-        if !own.isEmpty { inodes[slot].truncation &+= 1 }
+        if !own.isEmpty { record.truncation &+= 1 }
+        self[slot] = record
     }
 
     /// Reclaims at most `limit` rows of hidden snapshots, in equal shares by volume (V31).

@@ -140,7 +140,7 @@ package struct ChainInspector {
 
     private func work(onLive file: InodeID, _ index: UInt32, _ budget: inout Int) -> ChainWork? {
         guard let slot = tree.inodes.find(file), tree.inodes[slot].kind == .file,
-            !tree.isHidden(slot)
+            !tree.inodes[slot].isHidden
         else { return nil }
         let (record, base) = (tree.inodes[slot], tree.layers.reference(of: file, index))
         let top = tree.chunks.chunk(index, of: file, record)

@@ -62,7 +62,7 @@ struct LayerSweep: Sendable {
             let covered =
                 firstStamp == nil ? Set(volumes.flatMap(tree.volumes.covered(by:))) : volumes
             budget -= covered.count
-            words = tree.inodes.files.page(of: covered, from: first).reversed()
+            words = tree.volumeFiles.page(of: covered, from: first).reversed()
             position = words.first.map { .words($0.key + 1) } ?? .end
         case .end: break
         }

@@ -106,7 +106,8 @@ package struct ChunkMap: Sendable {
     }
 
     /// Queues all chunks of a file for deletion.
-    mutating func removeFile(_ inode: InodeID, _ record: inout InodeRecord) {
+    mutating func removeFile(_ inode: InodeID, _ record: InodeRecord) {
+        var record = record
         removeCuts(of: inode, record) { _ in true }
         for place in takeChunks(of: inode, &record, from: 0) { release(place) }
     }

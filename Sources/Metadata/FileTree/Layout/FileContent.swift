@@ -21,8 +21,8 @@ extension FileTree {
         if size < old || size == 0 && (context.isReplay || inodes.isPartial) {
             guard try discardContent(slot, from: size) else { return .retry }
         }
-        if size > old { inodes[slot].flags.insert(.sparse) }
-        if size == 0 { inodes[slot].flags.remove(.sparse) }
+        if size > old { self[slot].flags.insert(.sparse) }
+        if size == 0 { self[slot].flags.remove(.sparse) }
         setSize(slot, size)
         touch(slot)
         return .opened(attributes(slot), headLayout(slot))
@@ -43,7 +43,9 @@ extension FileTree {
         guard inodes[slot].truncation < .max else { throw .tooLarge }
         thaw(slot)
         let file = inodes.id(slot)
-        guard chunks.truncate(file, &inodes[slot], to: size) else { return false }
+        var record = inodes[slot]
+        guard chunks.truncate(file, &record, to: size) else { return false }
+        self[slot] = record
         layers.truncate(file, to: size, &chunks)
         return true
     }
@@ -70,7 +72,7 @@ extension FileTree {
         }
         closeEnd(of: file.inode)
         noteContentChange(slot, isGrowth: file.end > inodes[slot].size)
-        if file.isSparse { inodes[slot].flags.insert(.sparse) }
+        if file.isSparse { self[slot].flags.insert(.sparse) }
         // Writers' clocks may lag behind each other, so the latest write counts; but a write
         // replaces a time that someone set in the future.
         let old = inodes[slot].modified
@@ -90,7 +92,7 @@ extension FileTree {
         setSize(slot, max(inodes[slot].size, file.end))
         // A writer that has set the time after its writes reports that same time.
         let isReplaced = isDatedAhead(slot) ? file.modified != old : new > old || isFuture
-        if isReplaced { inodes[slot].modified = new }
+        if isReplaced { self[slot].modified = new }
         noteWrite(slot, at: new)
         return .done(attributes(slot))
     }
@@ -105,13 +107,13 @@ extension FileTree {
                 || xattrs[inodes.id(slot)].contains { $0.name.starts(with: "user.".utf8) }
         }
         guard isDescribed else { return }
-        inodes[slot].flags = inodes[slot].flags.subtracting(.published).union(.rewritten)
+        self[slot].flags = inodes[slot].flags.subtracting(.published).union(.rewritten)
     }
 
     /// Returns false if this tree keeps no versions.
     @discardableResult mutating func raiseContentVersion(_ slot: Int) -> Bool {
         guard context.rules.has(.contentVersions) else { return false }
-        inodes[slot].contentVersion &+= 1
+        self[slot].contentVersion &+= 1
         return true
     }
 
@@ -120,10 +122,9 @@ extension FileTree {
     }
 
     mutating func setSize(_ slot: Int, _ size: UInt64) {
-        fileBytes = fileBytes - UInt128(inodes[slot].size) + UInt128(size)
-        let old = inodes[slot].usage
-        inodes[slot].size = size
-        account(slot, from: old, isAllowed: true)
+        let growth = VolumeUsage(bytes: size - min(size, inodes[slot].size))
+        self[slot].size = size
+        spendAllowance(growth, in: inodes[slot].volume)
         noteWarm(slot)
     }
 
@@ -141,10 +142,16 @@ extension FileTree {
     ) throws(FileError) -> Outcome {
         let slot = try fileSlot(inode)
         for offset in offsets {
-            chunks.allocate(first + UInt32(offset), of: inode, &inodes[slot], in: sets[offset])
+            allocateChunk(first + UInt32(offset), of: slot, in: sets[offset])
             layers.noteTop(of: inode, first + UInt32(offset))
         }
         return .layout(layout(slot, first: first, count: UInt32(sets.count)))
+    }
+
+    mutating func allocateChunk(_ index: UInt32, of slot: Int, in set: SetID) {
+        var record = inodes[slot]
+        chunks.allocate(index, of: inodes.id(slot), &record, in: set)
+        self[slot] = record
     }
 
     func layout(_ slot: Int, first: UInt32, count: UInt32) -> Layout {

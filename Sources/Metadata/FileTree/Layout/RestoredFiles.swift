@@ -34,13 +34,13 @@ extension FileTree {
             case .file:
                 // The cell may have dropped overlays and deleted files since the dump.
                 let file = inodes.id(slot)
-                if layers.isLayered(file) || isHidden(slot), chunks.cuts[file] == nil {
+                if layers.isLayered(file) || inodes[slot].isHidden, chunks.cuts[file] == nil {
                     freeze(slot)
                 }
                 let (next, overflow) = inodes[slot].truncation.addingReportingOverflow(
                     Limits.loadedTruncations)
                 if overflow { return false }
-                inodes[slot].truncation = next
+                self[slot].truncation = next
             case .directory: directories[inodes[slot].auxiliary].skipCookies(Limits.loadedIDs)
             default: break
             }

@@ -11,28 +11,24 @@ extension FileTree {
         let slot = try slot(inode)
         if changes.mode != nil, inodes[slot].kind == .symlink { throw .notSupported }
         guard changes != AttributeChanges() else { return .entry(attributes(slot)) }
+        var record = inodes[slot]
         if changes.user != nil || changes.group != nil {
-            inodes[slot].user = changes.user ?? inodes[slot].user
-            inodes[slot].group = changes.group ?? inodes[slot].group
-            if inodes[slot].kind == .file { clearPrivileges(slot) }
+            record.user = changes.user ?? record.user
+            record.group = changes.group ?? record.group
+            // A new owner must not inherit set-uid. Set-gid without group execute grants no
+            // privilege, and Linux keeps it.
+            if record.kind == .file { record.mode &= record.mode & 0o010 == 0 ? ~0o4000 : ~0o6000 }
         }
-        if let mode = changes.mode { inodes[slot].mode = mode }
-        if changes.mode != nil, inodes[slot].flags.contains(.accessList) { followMode(slot) }
+        if let mode = changes.mode { record.mode = mode }
         if let flags = changes.flags {
-            inodes[slot].flags = inodes[slot].flags.subtracting(.settable).union(flags)
-            if !flags.isEmpty { inodes.noteFlagged() }
+            record.flags = record.flags.subtracting(.settable).union(flags)
         }
-        if let accessed = changes.accessed { inodes[slot].accessed = resolve(accessed) }
-        if let modified = changes.modified { inodes[slot].modified = resolve(modified) }
+        if let accessed = changes.accessed { record.accessed = resolve(accessed) }
+        if let modified = changes.modified { record.modified = resolve(modified) }
+        self[slot] = record
+        if changes.mode != nil, record.flags.contains(.accessList) { followMode(slot) }
         noteChange(slot)
         return .entry(attributes(slot))
-    }
-
-    /// A new owner must not inherit set-uid. Set-gid without group execute grants no privilege, and
-    /// Linux keeps it.
-    private mutating func clearPrivileges(_ slot: Int) {
-        inodes[slot].mode &= ~0o4000
-        if inodes[slot].mode & 0o010 != 0 { inodes[slot].mode &= ~0o2000 }
     }
 
     private func resolve(_ change: AttributeChanges.Time) -> Timestamp {
@@ -48,7 +44,7 @@ extension FileTree {
             guard let slot = inodes.find(access.inode), access.time > inodes[slot].accessed,
                 access.counts(after: inodes[slot].changed)
             else { continue }
-            inodes[slot].accessed = access.time
+            self[slot].accessed = access.time
         }
     }
 
@@ -60,7 +56,7 @@ extension FileTree {
         var mode = inodes[slot].mode
         if isAccessList(name) { (kept, mode) = try accept(name, value, of: slot) }
         try xattrs.set(name, to: kept, of: inode, flags)
-        inodes[slot].mode = mode
+        self[slot].mode = mode
         noteExtendedChange(inode, slot)
         return .done
     }
@@ -84,9 +80,9 @@ extension FileTree {
     private mutating func noteExtendedChange(_ inode: InodeID, _ slot: Int) {
         recount(inode)
         if xattrs[inode].contains(where: { isAccessList($0.name) }) {
-            inodes[slot].flags.insert(.accessList)
+            self[slot].flags.insert(.accessList)
         } else {
-            inodes[slot].flags.remove(.accessList)
+            self[slot].flags.remove(.accessList)
         }
         noteChange(slot)
     }

@@ -40,6 +40,7 @@ package struct FileTree: Sendable {
     var targets = OrderedTable<SymlinkTarget>()
     var xattrs = ExtendedAttributeTable()
     var homes = HomeTable()
+    var volumeFiles = VolumeFiles()
     package var calendar = CellCalendar()
     package internal(set) var orphans = OrphanTable()
     package internal(set) var chunks: ChunkMap
@@ -78,7 +79,7 @@ package struct FileTree: Sendable {
         root.group = rootGroup
         root.place = InodeID.root.rawValue
         root.auxiliary = directories.add()
-        let slot = inodes.add(root)
+        let slot = addRecord(root)
         precondition(inodes.id(slot) == .root)
     }
 
@@ -160,8 +161,8 @@ package struct FileTree: Sendable {
     package mutating func setRootOwner(_ user: UInt32, _ group: UInt32, changed: Timestamp) -> Bool
     {
         guard let root = inodes.find(.root), inodes[root].changed == changed else { return false }
-        inodes[root].user = user
-        inodes[root].group = group
+        self[root].user = user
+        self[root].group = group
         return true
     }
 }

@@ -38,50 +38,28 @@ struct HomeTable: Sendable {
         return found
     }
 
-    /// Records a new link, which `record.links` already includes.
-    mutating func add(_ inode: InodeID, _ record: inout InodeRecord, to directory: InodeID) {
-        guard record.links > 1 else {
-            record.home = directory.rawValue
-            return
-        }
-        if record.home != 0 {
-            count(inode, InodeID(rawValue: record.home), 1)
-            record.home = 0
-        }
+    /// Records a new link, and returns the inode's new record.
+    mutating func link(_ inode: InodeID, _ old: InodeRecord, to directory: InodeID) -> InodeRecord {
+        var new = old
+        (new.links, new.home) = (old.links + 1, old.links == 0 ? directory.rawValue : 0)
+        guard old.links > 0 else { return new }
+        if old.home != 0 { count(inode, InodeID(rawValue: old.home), 1) }
         count(inode, directory, 1)
+        return new
     }
 
-    /// Records an existing link. `record.links` includes all links, even those not yet restored.
-    mutating func restore(_ inode: InodeID, _ record: inout InodeRecord, in directory: InodeID) {
-        if record.links == 1 {
-            record.home = directory.rawValue
-        } else {
-            count(inode, directory, 1)
+    /// Records the removal of a link, and returns the inode's new record.
+    mutating func unlink(_ inode: InodeID, _ old: InodeRecord, from directory: InodeID)
+        -> InodeRecord
+    {
+        var new = old
+        new.links -= 1
+        if new.links == 0 { new.home = 0 } else { count(inode, directory, -1) }
+        if new.links == 1, let last = directories(of: inode).first {
+            entries.remove(last.key)
+            new.home = last.directory.rawValue
         }
-    }
-
-    /// Records the removal of a link, which `record.links` no longer includes.
-    mutating func remove(_ inode: InodeID, _ record: inout InodeRecord, from directory: InodeID) {
-        guard record.links > 0 else {
-            record.home = 0
-            return
-        }
-        count(inode, directory, -1)
-        guard record.links == 1, let last = directories(of: inode).first else { return }
-        entries.remove(last.key)
-        record.home = last.directory.rawValue
-    }
-
-    mutating func move(
-        _ inode: InodeID, _ record: inout InodeRecord, from old: InodeID, to new: InodeID
-    ) {
-        guard old != new else { return }
-        if record.links == 1 {
-            record.home = new.rawValue
-        } else {
-            count(inode, old, -1)
-            count(inode, new, 1)
-        }
+        return new
     }
 
     /// Forgets the links in a directory that leaves a partial tree.
@@ -89,13 +67,27 @@ struct HomeTable: Sendable {
         entries.remove(Key(inode: inode, directory: directory))
     }
 
-    private mutating func count(_ inode: InodeID, _ directory: InodeID, _ change: Int) {
+    fileprivate mutating func count(_ inode: InodeID, _ directory: InodeID, _ change: Int) {
         let key = Key(inode: inode, directory: directory)
         let links = Int(entries[key]?.links ?? 0) + change
         if links > 0 {
             entries.insert(Entry(key: key, links: UInt32(links)))
         } else {
             entries.remove(key)
+        }
+    }
+}
+
+extension FileTree {
+    /// Records an existing link, which leaves the directory `old` if that is given. The link count
+    /// includes all links, even those that are not recorded yet.
+    mutating func placeLink(_ slot: Int, in directory: InodeID, from old: InodeID? = nil) {
+        guard directory != old else { return }
+        if inodes[slot].links == 1 {
+            self[slot].home = directory.rawValue
+        } else {
+            if let old { homes.count(inodes.id(slot), old, -1) }
+            homes.count(inodes.id(slot), directory, 1)
         }
     }
 }

@@ -1,128 +1,13 @@
-// The inode table. Data that few inodes have (extended attributes, symlink targets, chunks after
-// the first, pending truncations) is in separate tables.
+// The inode table, and the only functions that change an inode.
 //
 // Invariants:
 //  1. A slot's generation rises each time its inode is freed, and the slot is retired at the last
 //     generation. An inode number is therefore never reused (S8).
 //  2. Free slots form a LIFO list through their records. The list is replicated state.
 //  3. A partial tree stores inodes in slots of its own. Only `find` maps a number to a slot.
+//  4. `FileTree.observe` sees every change of an inode. No other file can write a record.
 
 import Base
-
-/// One inode: 96 bytes.
-struct InodeRecord: Sendable {
-    var generation: UInt32
-    /// Nil if the slot is free. `size` is then the next free slot, or 0.
-    var kind: FileKind?
-    var flags: InodeFlags = []
-    var mode: UInt16 = 0
-    var links: UInt32 = 0
-    var user: UInt32 = 0
-    var group: UInt32 = 0
-    /// Device: its number. File: the version of the first chunk. Directory: its `DirectoryTable`
-    /// index.
-    var auxiliary: UInt32 = 0
-    /// File: its length. Symlink: the length of the target. Directory: the number of entries.
-    var size: UInt64 = 0
-    var accessed = Timestamp.zero
-    var modified = Timestamp.zero
-    var changed = Timestamp.zero
-    /// The birth time; zero if unknown.
-    var born = Timestamp.zero
-    /// File: the replica set of the first chunk, or 0. Directory: the inode number of the parent.
-    var place: UInt64 = 0
-    /// The number of truncations that shortened the file.
-    var truncation: UInt32 = 0
-    /// The innermost volume that contains the inode.
-    var volume = VolumeID.none
-    /// The directory that contains a non-directory with one link (see `HomeTable`).
-    var home: UInt64 = 0
-    /// File: the number of changes of its content that did not make it longer. Two contents of a
-    /// file never have the same size and version (K43).
-    var contentVersion: UInt32 = 0
-}
-
-extension InodeRecord {
-    /// The checkpoint encoding. `kind` holds the kind in its lowest three bits, the flags
-    /// `published`, `rewritten` and `linkable`, and whether a birth time and a content version
-    /// follow. `mode` holds four flags above the twelve mode bits.
-    var coded: (kind: UInt8, mode: UInt16) {
-        let isLinkable: UInt8 = flags.contains(.linkable) ? 0x40 : 0
-        let publication: UInt8 = (flags.rawValue & 0x60) >> 2
-        let following: UInt8 = (born == .zero ? 0 : 0x80) | (contentVersion == 0 ? 0 : 0x20)
-        return (
-            (kind?.rawValue ?? 0) | publication | isLinkable | following,
-            mode | UInt16(flags.rawValue & 0xF) << 12
-        )
-    }
-    /// Decodes `coded`. Returns nil for an unknown kind.
-    init?(generation: UInt32, kind code: UInt8, mode: UInt16) {
-        self.init(generation: generation)
-        kind = FileKind(rawValue: code & 7)
-        guard code & 0x20 == 0 || kind == .file, kind != nil || code == 0 else { return nil }
-        self.mode = mode & 0o7777
-        flags = InodeFlags(rawValue: UInt8(mode >> 12) | (code & 0x40 == 0 ? 0 : 0x10))
-        flags.formUnion(InodeFlags(rawValue: (code & 0x18) << 2))
-    }
-    /// The set of a file's first chunk.
-    var firstSet: SetID? { kind == .file && place != 0 ? SetID(rawValue: place) : nil }
-    /// What the inode counts against a quota.
-    var usage: VolumeUsage { VolumeUsage(bytes: kind == .file ? size : 0, files: 1) }
-
-    func attributes(of inode: InodeID) -> Attributes {
-        guard let kind else { preconditionFailure("a free slot") }
-        let isDevice = kind == .characterDevice || kind == .blockDevice
-        var attributes = Attributes(
-            inode: inode, kind: kind, mode: mode, links: links, user: user, group: group,
-            device: isDevice ? auxiliary : 0, size: size, accessed: accessed, modified: modified,
-            changed: changed, born: born, flags: flags)
-        attributes.volume = volume
-        return attributes
-    }
-}
-
-/// The encoding omits the volume and the home.
-extension InodeRecord: Coded {
-    func encode(into writer: inout ByteWriter) {
-        writer.write(coded.kind)
-        writer.write(generation)
-        writer.write(coded.mode)
-        writer.write(links)
-        writer.write(user)
-        writer.write(group)
-        // The index in the directory table is local to this master.
-        writer.write(kind == .directory ? 0 : auxiliary)
-        writer.write(truncation)
-        writer.write(size)
-        writer.write(place)
-        writer.write(accessed)
-        writer.write(modified)
-        writer.write(changed)
-        if born != .zero { writer.write(born) }
-        if contentVersion != 0 { writer.write(contentVersion) }
-    }
-    init(from reader: inout ByteReader) throws(DecodeError) {
-        let code = try reader.read(UInt8.self)
-        let found = InodeRecord(generation: try reader.read(), kind: code, mode: try reader.read())
-        guard let found else { throw .invalid(field: "kind of an inode", value: UInt64(code)) }
-        self = found
-        links = try reader.read()
-        user = try reader.read()
-        group = try reader.read()
-        auxiliary = try reader.read()
-        truncation = try reader.read()
-        size = try reader.read()
-        place = try reader.read()
-        accessed = try reader.readTimestamp()
-        modified = try reader.readTimestamp()
-        changed = try reader.readTimestamp()
-        if code & 0x80 != 0 { born = try reader.readTimestamp() }
-        if code & 0x20 != 0 { contentVersion = try reader.read() }
-        guard kind != .file || size <= Limits.fileSize else {
-            throw .invalid(field: "size of a file", value: size)
-        }
-    }
-}
 
 struct InodeTable: Sendable {
     private var records = Slab<InodeRecord>()
@@ -138,8 +23,6 @@ struct InodeTable: Sendable {
     /// The keys are identifiers because those hash faster than integers.
     private var places: [InodeID: Int]?
     private var slots: [UInt64] = [0]
-    /// Empty in a partial tree.
-    private(set) var files = VolumeFiles()
 
     /// Slot 0 stays empty: 0 means none.
     init(isPartial: Bool = false) {
@@ -149,8 +32,6 @@ struct InodeTable: Sendable {
     var isPartial: Bool { places != nil }
 
     mutating func setLeastGeneration(_ generation: UInt32) { leastGeneration = generation }
-    /// Records that an inode has a flag that users can set.
-    mutating func noteFlagged() { hasFlagged = true }
 
     /// The highest slot that was ever used.
     var lastSlot: Int { records.count - 1 }
@@ -171,35 +52,22 @@ struct InodeTable: Sendable {
         return slot
     }
 
-    subscript(slot: Int) -> InodeRecord {
-        get { records[slot] }
-        _modify { yield &records[slot] }
-    }
+    subscript(slot: Int) -> InodeRecord { records[slot] }
 
     func id(_ slot: Int) -> InodeID {
         InodeID(
             slot: places == nil ? UInt64(slot) : slots[slot], generation: records[slot].generation)
     }
 
-    /// Adds an inode and assigns its generation. `id` is a reserved inode number to use.
-    mutating func add(_ record: InodeRecord, as id: InodeID? = nil) -> Int {
-        precondition(record.kind != nil, "an inode has a kind")
+    /// Returns the previous record.
+    fileprivate mutating func store(_ record: InodeRecord, at slot: Int) -> InodeRecord {
+        if !record.flags.isDisjoint(with: .settable) { hasFlagged = true }
+        return exchange(&records[slot], with: record)
+    }
+    /// Takes the slot for a new inode. `id` is a reserved inode number to use.
+    fileprivate mutating func allocate(as id: InodeID?) -> Int {
         count += 1
-        let slot = id.map { place($0) } ?? takeSlot()
-        let generation = records[slot].generation
-        records[slot] = record
-        records[slot].generation = generation
-        if isIndexed(slot) { files.insert(slot, into: record.volume) }
-        return slot
-    }
-    /// In a complete tree, only this method may change the volume of an inode.
-    mutating func setVolume(_ slot: Int, to volume: VolumeID) {
-        if isIndexed(slot) { files.remove(slot, from: records[slot].volume) }
-        records[slot].volume = volume
-        if isIndexed(slot) { files.insert(slot, into: volume) }
-    }
-    private func isIndexed(_ slot: Int) -> Bool {
-        records[slot].volume != .none && records[slot].kind == .file && !isPartial
+        return id.map { place($0) } ?? takeSlot()
     }
     /// Reserves an inode number for a later `add` or `cancelReservation`.
     mutating func reserve() -> InodeID {
@@ -237,11 +105,10 @@ struct InodeTable: Sendable {
         return slot
     }
 
-    /// Appends a record from a checkpoint.
-    mutating func restore(_ record: InodeRecord) {
-        records.append(record)
-        if !record.flags.isDisjoint(with: .settable) { hasFlagged = true }
-        if record.kind != nil { count += 1 }
+    /// Appends an empty slot for a record from a checkpoint.
+    fileprivate mutating func append(isUsed: Bool) {
+        records.append(InodeRecord(generation: 0))
+        if isUsed { count += 1 }
     }
     /// Restores the free list. Returns false if it is malformed or contains a reserved slot.
     mutating func restore(firstFree: UInt64, without reserved: Set<UInt64>) -> Bool {
@@ -258,10 +125,9 @@ struct InodeTable: Sendable {
         return true
     }
 
-    mutating func free(_ slot: Int) {
+    fileprivate mutating func free(_ slot: Int) {
         precondition(records[slot].kind != nil, "an inode is freed once")
         count -= 1
-        if isIndexed(slot) { files.remove(slot, from: records[slot].volume) }
         places?[InodeID(rawValue: slots[slot])] = nil
         retire(slot)
     }
@@ -275,5 +141,55 @@ struct InodeTable: Sendable {
         records[slot] = InodeRecord(generation: generation + 1)
         records[slot].size = firstFree
         firstFree = UInt64(slot)
+    }
+}
+
+extension FileTree {
+    /// The record of an existing inode. Each assignment is one call of `observe`.
+    subscript(slot: Int) -> InodeRecord {
+        @inline(__always) get { inodes[slot] }
+        set { observe(slot, from: inodes.store(newValue, at: slot), to: newValue) }
+    }
+
+    /// Adds an inode and assigns its generation. `id` is a reserved inode number to use.
+    mutating func addRecord(_ record: InodeRecord, as id: InodeID? = nil) -> Int {
+        precondition(record.kind != nil, "an inode has a kind")
+        let slot = inodes.allocate(as: id)
+        var record = record
+        record.generation = inodes[slot].generation
+        self[slot] = record
+        return slot
+    }
+
+    /// Appends a record from a checkpoint, which may be that of a free slot.
+    mutating func restoreRecord(_ record: InodeRecord) {
+        inodes.append(isUsed: record.kind != nil)
+        self[inodes.lastSlot] = record
+    }
+
+    mutating func freeRecord(_ slot: Int) {
+        let old = inodes[slot]
+        inodes.free(slot)
+        observe(slot, from: old, to: inodes[slot])
+    }
+
+    /// Sees an inode before and after every change, and updates the totals and indexes that depend
+    /// on its record. `old.kind` is nil for a new inode, and `new.kind` for a removed one.
+    /// A command can change an inode in several steps. Reading a checkpoint creates each inode.
+    @inline(__always) private mutating func observe(
+        _ slot: Int, from old: InodeRecord, to new: InodeRecord
+    ) {
+        if old.usage.bytes != new.usage.bytes {
+            fileBytes = fileBytes - UInt128(old.usage.bytes) + UInt128(new.usage.bytes)
+        }
+        guard hasVolumes else { return }
+        if old.volume != new.volume || old.kind != new.kind {
+            volumes.count(used: old.charge, in: old.volume, &-)
+            volumes.count(used: new.charge, in: new.volume, &+)
+            if old.kind == .file { volumeFiles.remove(slot, from: old.volume) }
+            if new.kind == .file { volumeFiles.insert(slot, into: new.volume) }
+        } else if old.charge != new.charge {
+            volumes.count(used: new.charge.combined(with: old.charge, &-), in: new.volume, &+)
+        }
     }
 }

@@ -8,7 +8,7 @@ import Base
 extension FileTree {
     /// The slot of an inode. Throws stale if the inode does not exist.
     func slot(_ inode: InodeID) throws(FileError) -> Int {
-        guard let slot = inodes.find(inode), !isHidden(slot) else { throw .stale }
+        guard let slot = inodes.find(inode), !inodes[slot].isHidden else { throw .stale }
         return slot
     }
 
@@ -28,14 +28,14 @@ extension FileTree {
 
     mutating func insertName(_ slot: Int, _ name: [UInt8], _ inode: InodeID) {
         directories[inodes[slot].auxiliary].insert(name, inode)
-        inodes[slot].size += 1
+        self[slot].size += 1
         touch(slot)
     }
 
     mutating func removeName(_ slot: Int, _ entry: Dentry) {
         preserve(entry, in: slot)
         directories[inodes[slot].auxiliary].remove(entry)
-        inodes[slot].size -= 1
+        self[slot].size -= 1
         touch(slot)
     }
 
@@ -49,7 +49,7 @@ extension FileTree {
     /// Updates mtime and ctime.
     mutating func touch(_ slot: Int) {
         if inodes[slot].kind == .file { noteContentChange(slot, isGrowth: false) }
-        inodes[slot].modified =
+        self[slot].modified =
             isDatedAhead(slot) ? context.time : context.time(after: inodes[slot].modified)
         noteChange(slot)
     }
@@ -69,7 +69,7 @@ extension FileTree {
         // A journal or an earlier step of this change may have used the log time already (K38).
         let isTie = last == context.time && context.rules.has(.publications)
         let isAhead = last > context.time && correctsDates
-        inodes[slot].changed =
+        self[slot].changed =
             isAhead || isTie && !context.isReplay
             ? last + Interval(nanoseconds: 1) : context.time(after: last)
     }
@@ -77,7 +77,7 @@ extension FileTree {
     /// write is used where possible, so that the writer sees the same ctime before and after.
     mutating func noteWrite(_ slot: Int, at time: Timestamp) {
         if time > inodes[slot].changed {
-            inodes[slot].changed = time
+            self[slot].changed = time
         } else if !context.isReplay, !inodes.isPartial {
             // Under a delegation, no older reply exists that ctime would have to supersede.
             noteChange(slot)
@@ -107,16 +107,14 @@ extension FileTree {
         if !inherited.lists.isEmpty { record.flags.insert(.accessList) }
         if creation.kind == .directory {
             record.auxiliary = directories.add()
-            inodes[parent].links += 1
+            self[parent].links += 1
         }
-        let slot = inodes.add(record, as: creation.inode)
+        let slot = addRecord(record, as: creation.inode)
         let inode = inodes.id(slot)
-        if creation.kind == .file, let set = creation.set {
-            chunks.allocate(0, of: inode, &inodes[slot], in: set)
-        }
+        if creation.kind == .file, let set = creation.set { allocateChunk(0, of: slot, in: set) }
         let barrier = volumes.counters.barrier
         if barrier != .none { history[slot] = Stamps(inode: barrier, content: barrier) }
-        account(slot, from: .zero, isAllowed: context.isReplay)
+        if context.isReplay { spendAllowance(record.usage, in: record.volume) }
         defer { recount(inode) }
         if creation.inode != nil { consumeReservation(inode, of: session) }
         if !inherited.lists.isEmpty { xattrs.replace(inherited.lists, of: inode) }
@@ -124,7 +122,6 @@ extension FileTree {
             orphans.hold(inode, by: session)
             return .created(attributes(slot), layout(slot, first: 0, count: 1))
         }
-        if creation.kind != .directory { homes.add(inode, &inodes[slot], to: creation.parent) }
         if creation.kind == .symlink {
             targets.insert(SymlinkTarget(inode: inode, target: creation.target))
         }
@@ -164,6 +161,7 @@ extension FileTree {
         case .file: record.truncation = firstTruncation
         case .fifo, .socket: break
         }
+        if record.links == 1 { record.home = creation.parent.rawValue }
         return record
     }
 
@@ -179,7 +177,7 @@ extension FileTree {
         guard inodes[slot].links < Limits.links else { throw .tooManyLinks }
         if inodes[slot].links == 0 {
             orphans.remove(inode)
-            inodes[slot].flags.remove(.linkable)
+            self[slot].flags.remove(.linkable)
         }
         addLink(slot, parent, name)
         return .entry(attributes(slot))
@@ -189,10 +187,9 @@ extension FileTree {
     mutating func addLink(_ slot: Int, _ parent: Int, _ name: [UInt8], replacing old: Dentry? = nil)
     {
         let (inode, directory) = (inodes.id(slot), inodes.id(parent))
-        inodes[slot].links += 1
+        self[slot] = homes.link(inode, inodes[slot], to: directory)
         recount(inode)
         noteChange(slot)
-        homes.add(inode, &inodes[slot], to: directory)
         if let old {
             replaceName(parent, old, with: inode)
         } else {
@@ -240,13 +237,12 @@ extension FileTree {
     mutating func dropLink(_ entry: Dentry, from parent: Int, _ holders: [SessionID]) {
         let slot = known(entry)
         guard inodes[slot].kind != .directory else {
-            inodes[parent].links -= 1
+            self[parent].links -= 1
             return dispose(of: entry.inode)
         }
-        inodes[slot].links -= 1
+        self[slot] = homes.unlink(entry.inode, inodes[slot], from: inodes.id(parent))
         defer { recount(entry.inode) }
         noteChange(slot)
-        homes.remove(entry.inode, &inodes[slot], from: inodes.id(parent))
         // A conversion would not notice that the only link is now outside its volume.
         if hasVolumes, let home = inodes.find(InodeID(rawValue: inodes[slot].home)) {
             adopt(slot, into: home)
@@ -268,15 +264,14 @@ extension FileTree {
             precondition(inodes[slot].size == 0, "a directory is removed empty")
             directories.remove(inodes[slot].auxiliary)
         case .file:
-            chunks.removeFile(inode, &inodes[slot])
+            chunks.removeFile(inode, inodes[slot])
             layers.truncate(inode, to: 0, &chunks)
-            fileBytes -= UInt128(inodes[slot].size)
         case .symlink: targets.remove(inode)
         default: break
         }
         xattrs.replace([], of: inode)
         locks.removeAll(of: inode)
-        inodes.free(slot)
+        freeRecord(slot)
         recount(inode)
     }
 

@@ -41,7 +41,7 @@ extension FileTree {
         if inodes.find(directory.inode) == nil {
             var record = InodeRecord(generation: 0, kind: .directory)
             record.auxiliary = directories.add()
-            _ = inodes.add(record, as: directory.inode)
+            _ = addRecord(record, as: directory.inode)
         }
         learn(directory)
         xattrs.replace(extended, of: directory.inode)
@@ -106,7 +106,7 @@ extension FileTree {
                 cookie: name.entry.cookie, inode: attributes.inode, name: name.entry.name)
             _ = directories[place].restore(entry)
         }
-        inodes[slot].size = directory.size
+        self[slot].size = directory.size
     }
 
     /// The number of a directory's entries that are in this tree.
@@ -152,49 +152,45 @@ extension FileTree {
                 record.auxiliary = attributes.device
                 record.size = attributes.kind == .file ? 0 : attributes.size
             }
-            _ = inodes.add(record, as: inode)
+            _ = addRecord(record, as: inode)
             if !name.target.isEmpty {
                 targets.insert(SymlinkTarget(inode: inode, target: name.target))
             }
         }
         guard let slot = inodes.find(inode) else { return }
         if attributes.kind == .directory {
-            inodes[slot].place = directory.rawValue
-            inodes[slot].volume = attributes.volume
+            self[slot].place = directory.rawValue
+            self[slot].volume = attributes.volume
         } else {
             learn(attributes, name.layout)
             xattrs.replace(name.extended, of: inode)
-            homes.restore(inode, &inodes[slot], in: directory)
+            placeLink(slot, in: directory)
         }
     }
 
     /// Updates an inode from a reply of the masters.
     package mutating func learn(_ new: Attributes, _ layout: Layout? = nil) {
         guard let slot = inodes.find(new.inode) else { return }
-        if new.kind == .file { setSize(slot, new.size) }
-        inodes[slot].volume = new.volume
-        inodes[slot].mode = new.mode
-        inodes[slot].flags = new.flags
-        if !new.flags.isDisjoint(with: .settable) { inodes.noteFlagged() }
-        inodes[slot].born = new.born
-        inodes[slot].links = new.links
-        inodes[slot].user = new.user
-        inodes[slot].group = new.group
-        inodes[slot].accessed = new.accessed
-        inodes[slot].modified = new.modified
-        inodes[slot].changed = new.changed
+        var record = inodes[slot]
+        if new.kind == .file { record.size = new.size }
+        (record.volume, record.links) = (new.volume, new.links)
+        (record.mode, record.flags) = (new.mode, new.flags)
+        (record.user, record.group) = (new.user, new.group)
+        (record.born, record.accessed) = (new.born, new.accessed)
+        (record.modified, record.changed) = (new.modified, new.changed)
+        self[slot] = record
         if let layout { learn(layout) }
     }
     /// Updates a file's first chunk and pending truncations from a layout.
     package mutating func learn(_ layout: Layout) {
         guard let slot = inodes.find(layout.inode), inodes[slot].kind == .file else { return }
-        inodes[slot].truncation = layout.truncation
+        self[slot].truncation = layout.truncation
         if history[slot].content != layout.stamp { history[slot].content = layout.stamp }
         layers.setLayered(layout.inode, layout.isLayered)
         chunks.setCuts(layout.cuts, of: layout.inode)
         let first = layout.chunks.first { $0.chunk.index == 0 }
-        inodes[slot].place = first?.set.rawValue ?? 0
-        inodes[slot].auxiliary = first?.chunk.version ?? 0
+        self[slot].place = first?.set.rawValue ?? 0
+        self[slot].auxiliary = first?.chunk.version ?? 0
     }
 
     /// Removes a directory whose delegation was returned, and its files.
@@ -223,7 +219,7 @@ extension FileTree {
     }
     private mutating func drop(_ directory: InodeID) {
         guard let slot = inodes.find(directory) else { return }
-        inodes[slot].size = 0
+        self[slot].size = 0
         removeInode(directory)
     }
 

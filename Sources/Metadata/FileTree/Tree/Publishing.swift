@@ -32,13 +32,13 @@ extension FileTree {
         let items = try xattrs.items(of: file.inode, setting: new.attribute, to: new.value)
         guard try finishContent(slot, file, as: new) else { return .retry }
         xattrs.replace(items, of: file.inode)
-        inodes[slot].modified = new.modified
-        inodes[slot].flags = inodes[slot].flags.subtracting(.rewritten).union(.published)
+        self[slot].modified = new.modified
+        self[slot].flags = inodes[slot].flags.subtracting(.rewritten).union(.published)
 
         let parent = try createDirectories(of: new, by: session)
         if inodes[slot].links == 0 {
             orphans.remove(file.inode)
-            inodes[slot].flags.remove(.linkable)
+            self[slot].flags.remove(.linkable)
         }
         if let replaced = plan.replaced, new.keepsReplaced || !isExpendable(replaced) {
             noteDeletion(of: replaced, in: parent, isReplaced: true)
@@ -120,7 +120,7 @@ extension FileTree {
             guard try discardContent(slot, from: new.size) else { return false }
         }
         closeEnd(of: file.inode)
-        if file.isSparse { inodes[slot].flags.insert(.sparse) }
+        if file.isSparse { self[slot].flags.insert(.sparse) }
         setSize(slot, new.size)
         if freezes {
             // A frozen chunk needs no truncation, because its length hides the rest.
@@ -128,7 +128,7 @@ extension FileTree {
             freeze(slot)
         }
         // A size update that is still in flight must not replace the size or the mtime.
-        inodes[slot].truncation += 1
+        self[slot].truncation += 1
         return true
     }
 

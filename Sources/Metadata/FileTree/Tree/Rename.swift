@@ -103,11 +103,10 @@ extension FileTree {
         noteChange(slot)
         if hasVolumes { noteEntry(of: slot, in: target) }
         guard inodes[slot].kind == .directory else {
-            let (old, new) = (inodes.id(source), inodes.id(target))
-            return homes.move(inode, &inodes[slot], from: old, to: new)
+            return placeLink(slot, in: inodes.id(target), from: inodes.id(source))
         }
-        inodes[slot].place = inodes.id(target).rawValue
-        inodes[source].links -= 1
-        inodes[target].links += 1
+        self[slot].place = inodes.id(target).rawValue
+        self[source].links -= 1
+        self[target].links += 1
     }
 }

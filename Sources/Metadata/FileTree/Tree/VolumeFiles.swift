@@ -26,12 +26,14 @@ struct VolumeFiles: Sendable {
     private var tables: [VolumeID: OrderedTable<Word>] = [:]
 
     mutating func insert(_ slot: Int, into volume: VolumeID) {
+        guard volume != .none else { return }
         let new = Word(slot: slot)
         let updated: Void? = tables[volume]?.update(new.key) { $0.formUnion(new) }
         if updated == nil { tables[volume, default: OrderedTable()].insert(new) }
     }
 
     mutating func remove(_ slot: Int, from volume: VolumeID) {
+        guard volume != .none else { return }
         let old = Word(slot: slot)
         let left = tables[volume]?.update(old.key) { word -> UInt64 in
             word.subtract(old)

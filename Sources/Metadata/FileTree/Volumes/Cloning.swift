@@ -151,14 +151,12 @@ extension FileTree {
 
     private mutating func copyAttributes(of version: InodeVersion, to slot: Int) {
         let old = version.record
-        (inodes[slot].user, inodes[slot].group) = (old.user, old.group)
-        (inodes[slot].accessed, inodes[slot].modified) = (old.modified, old.modified)
-        inodes[slot].mode = old.mode
-        let kept: InodeFlags =
-            context.rules.has(.safeDefaults) ? [.sparse, .linkable] : .sparse
-        inodes[slot].flags = old.flags.subtracting(kept).union(
-            inodes[slot].flags.intersection(kept))
-        if !old.flags.isDisjoint(with: .settable) { inodes.noteFlagged() }
+        var new = inodes[slot]
+        (new.user, new.group, new.mode) = (old.user, old.group, old.mode)
+        (new.accessed, new.modified) = (old.modified, old.modified)
+        let kept: InodeFlags = context.rules.has(.safeDefaults) ? [.sparse, .linkable] : .sparse
+        new.flags = old.flags.subtracting(kept).union(new.flags.intersection(kept))
+        self[slot] = new
         xattrs.replace(version.extended, of: inodes.id(slot))
         recount(inodes.id(slot))
     }
@@ -193,8 +191,8 @@ extension FileTree {
         }
         layers.truncate(file, to: old.size, &chunks)
         setSize(slot, old.size)
-        inodes[slot].flags.remove(.sparse)
-        if old.flags.contains(.sparse) || old.born == .zero { inodes[slot].flags.insert(.sparse) }
+        self[slot].flags.remove(.sparse)
+        if old.flags.contains(.sparse) || old.born == .zero { self[slot].flags.insert(.sparse) }
     }
 
     // MARK: Clones of content (V34)

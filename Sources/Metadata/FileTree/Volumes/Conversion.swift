@@ -112,8 +112,6 @@ extension FileTree {
 
     private mutating func relabel(_ slot: Int, _ label: VolumeID) {
         let old = inodes[slot].volume
-        volumes.count(used: inodes[slot].usage, in: old, &-)
-        volumes.count(used: inodes[slot].usage, in: label, &+)
         setVolume(slot, to: label)
         recount(inodes.id(slot))
         let owner = conversions.running.contains(label) ? label : old

@@ -4,7 +4,8 @@ package import Base
 
 extension FileTree {
     mutating func purge(_ key: DeletedKey) {
-        guard let row = deleted.remove(key), let slot = inodes.find(row.inode), isHidden(slot)
+        guard let row = deleted.remove(key), let slot = inodes.find(row.inode),
+            inodes[slot].isHidden
         else { return }
         if deleted.row(of: row.inode) == nil { removeInode(row.inode) } else { weigh(slot) }
     }

@@ -7,10 +7,6 @@ extension ChangeContext {
 }
 
 extension FileTree {
-    /// Whether only rows of deleted files keep the inode.
-    func isHidden(_ slot: Int) -> Bool {
-        inodes[slot].links == 0 && hasVolumes && orphans.holderCount(of: inodes.id(slot)) == 0
-    }
 
     /// Records a name that is about to be removed or replaced.
     mutating func noteDeletion(of entry: Dentry, in parent: Int, isReplaced: Bool = false) {
@@ -48,10 +44,10 @@ extension FileTree {
     mutating func dispose(of inode: InodeID) {
         guard hasVolumes, let slot = inodes.find(inode) else { return removeInode(inode) }
         thaw(slot)
-        volumes.count(used: inodes[slot].usage, in: inodes[slot].volume, &-)
         guard inodes[slot].kind != .directory, deleted.row(of: inode) != nil else {
             return removeInode(inode)
         }
+        self[slot].isHidden = true
         locks.removeAll(of: inode)
         recount(inode)
         weigh(slot)
@@ -62,7 +58,7 @@ extension FileTree {
         guard var row = deleted.row(of: inodes.id(slot)), let old = row.details?.stored else {
             return
         }
-        row.details?.stored = isHidden(slot) ? allocatedBytes(slot) : 0
+        row.details?.stored = inodes[slot].isHidden ? allocatedBytes(slot) : 0
         if row.details?.stored != old { deleted.insert(row) }
     }
 
@@ -89,7 +85,7 @@ extension FileTree {
         guard let slot = inodes.find(row.inode) else {
             return row.details == nil ? row.usage : VolumeUsage(files: 1)
         }
-        return isHidden(slot) ? inodes[slot].usage : .zero
+        return inodes[slot].isHidden ? inodes[slot].usage : .zero
     }
 
     /// A held orphan is left out, so that the caller gets EBUSY and retries.
@@ -128,7 +124,7 @@ extension FileTree {
             if let time = undeletion.parentModified,
                 deleted.row(of: row.place.parent)?.details?.successor == place.parent
             {
-                inodes[parent].modified = time
+                self[parent].modified = time
             }
             return .entry(attributes(slot))
         }
@@ -150,7 +146,7 @@ extension FileTree {
             return slot
         }
         guard let slot = inodes.find(row.inode) else { throw .notFound }
-        if isHidden(slot) {
+        if inodes[slot].isHidden {
             guard reveal(slot, in: inodes[parent].volume) else { return nil }
         } else {
             // The holder of an orphan may be changing it in its journal.
@@ -182,7 +178,7 @@ extension FileTree {
         // No snapshot sees the file, but one of its new volume must not claim its chunks.
         setVolume(slot, to: volume)
         history[slot] = Stamps(inode: volumes.counters.barrier, content: volumes.counters.barrier)
-        volumes.count(used: inodes[slot].usage, in: volume, &+)
+        self[slot].isHidden = false
         return true
     }
 }

@@ -69,7 +69,7 @@ extension FileTree {
     /// Changes the volume of an inode, and moves its writable chunks to that volume's footprint.
     mutating func setVolume(_ slot: Int, to volume: VolumeID) {
         let old = inodes[slot]
-        inodes.setVolume(slot, to: volume)
+        self[slot].volume = volume
         guard old.kind == .file, old.volume != volume, !inodes.isPartial else { return }
         for place in chunks.layout(of: inodes.id(slot), old, first: 0, count: .max).chunks {
             chunks.footprints.remove(place.set, from: old.volume)

@@ -215,7 +215,7 @@ extension FileTree {
             bytes += UInt64(record.links - 1) * Cost.entry
         }
         let state: MetadataLedger.Surcharge.State =
-            record.links > 0 ? .linked : isHidden(slot) ? .deleted : .orphan
+            record.links > 0 ? .linked : inodes[slot].isHidden ? .deleted : .orphan
         guard bytes > 0 || state == .orphan else { return nil }
         return .init(key: inode, volume: record.volume, bytes: bytes, state: state)
     }

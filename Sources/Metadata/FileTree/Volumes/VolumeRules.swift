@@ -224,12 +224,10 @@ extension FileTree {
         return .done
     }
 
-    /// Counts the growth or shrinkage of an inode. Growth uses the allowance of the acting session.
-    mutating func account(_ slot: Int, from old: VolumeUsage, isAllowed: Bool) {
-        let (volume, new) = (inodes[slot].volume, inodes[slot].usage)
+    /// Deducts growth from the allowance of the acting session (V8).
+    mutating func spendAllowance(_ growth: VolumeUsage, in volume: VolumeID) {
         guard volume != .none, hasVolumes else { return }
-        volumes.count(used: new.combined(with: old, &-), in: volume, &+)
-        if isAllowed { leases.spend(new - old, in: volume, by: context.spender, &volumes) }
+        leases.spend(growth, in: volume, by: context.spender, &volumes)
     }
 
     // MARK: Sessions
