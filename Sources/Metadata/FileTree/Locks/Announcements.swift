@@ -38,7 +38,8 @@ extension FileTree {
     /// Gives the files of a silent session a new mtime. Nobody can see a delegated file without
     /// ending that session.
     package mutating func touchOverwritten(by session: SessionID, _ context: ChangeContext) {
-        self.context = context
+        beginChange(context)
+        defer { endChange() }
         for file in overwritten(by: session) where delegation(over: file) == nil {
             touchUnreported(file)
         }

@@ -81,7 +81,8 @@ extension FileTree {
     /// Releases the locks of an expired session that is fenced.
     package mutating func freeLocks(of session: SessionID, _ context: ChangeContext) {
         guard locks.awaitingFence.contains(session) else { return }
-        self.context = context
+        beginChange(context)
+        defer { endChange() }
         for held in locksToFree(of: session) {
             if held.lock.flavour == .end || held.lock.flavour == .overwrite {
                 touchUnreported(held.lock.inode)
@@ -92,7 +93,8 @@ extension FileTree {
 
     /// Applies the end of the contiguous data that the set of a file's last chunk has found.
     package mutating func confirmEnd(_ end: CutOrder, _ context: ChangeContext) {
-        self.context = context
+        beginChange(context)
+        defer { endChange() }
         let file = end.chunk.inode
         guard let known = knownEnd(of: file), known.chunk == end.chunk, known.set == end.set,
             known.truncation == end.truncation, end.from <= UInt32(Limits.chunk),

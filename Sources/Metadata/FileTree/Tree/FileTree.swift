@@ -60,11 +60,9 @@ package struct FileTree: Sendable {
     /// The truncation number of a new file. Lower truncation numbers and chunk versions predate
     /// the last metadata restore; 0 if there was none.
     package internal(set) var firstTruncation: UInt32 = 0
-    /// The context of the change in progress.
-    var context: ChangeContext
+    private var activeContext: ChangeContext?
 
     init(isPartial: Bool, lastOrder: UInt64 = 0) {
-        context = ChangeContext(time: .zero, rules: isPartial ? .mount : Rules(format: 0))
         inodes = InodeTable(isPartial: isPartial)
         chunks = ChunkMap(isPartial: isPartial, lastOrder: lastOrder)
     }
@@ -83,6 +81,18 @@ package struct FileTree: Sendable {
         precondition(inodes.id(slot) == .root)
     }
 
+    /// The context of the change in progress. There is none between changes, because a master that
+    /// has read a checkpoint would not know it.
+    @inline(__always) var context: ChangeContext {
+        guard let activeContext else { preconditionFailure("only a change has a context") }
+        return activeContext
+    }
+    @inline(__always) mutating func beginChange(_ context: ChangeContext) {
+        precondition(activeContext == nil, "the previous change has ended")
+        activeContext = context
+    }
+    @inline(__always) mutating func endChange() { activeContext = nil }
+
     /// Throws if the change is malformed, or if an immutable or append-only flag forbids it.
     package func validate(_ change: Change) throws(FileError) {
         if let fault = change.fault { throw fault }
@@ -94,9 +104,11 @@ package struct FileTree: Sendable {
     package mutating func perform(
         _ change: Change, by session: SessionID, _ context: ChangeContext
     ) throws(FileError) -> Outcome {
-        self.context = context
-        if case .volume = change {} else { self.context.spender = session }
-        if hasVolumes { self.context.remover = change.remover }
+        var context = context
+        if case .volume = change {} else { context.spender = session }
+        if hasVolumes { context.remover = change.remover }
+        beginChange(context)
+        defer { endChange() }
         switch change {
         case .create(let creation): return try create(creation, by: session)
         case .link(let inode, let parent, let name):

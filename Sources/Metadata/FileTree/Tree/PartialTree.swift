@@ -209,7 +209,8 @@ extension FileTree {
             }
         }
         directories[inodes[slot].auxiliary] = Directory()
-        _ = try? unlock([.names(of: directory)], by: session)
+        let context = ChangeContext(time: .zero, rules: .mount)
+        _ = try? perform(.unlock([.names(of: directory)]), by: session, context)
         let parent = InodeID(rawValue: inodes[slot].place)
         if !isHeld(parent, by: session) { drop(directory) }
     }

@@ -80,7 +80,8 @@ extension FileTree {
     package mutating func passColdBarrier(of id: VolumeID, at time: Timestamp, rules: Rules)
         -> Outcome
     {
-        context = ChangeContext(time: time, rules: rules)
+        beginChange(ChangeContext(time: time, rules: rules))
+        defer { endChange() }
         do throws(Refusal) {
             let old = try active(id).cold
             guard old.remaining > 0, old.due <= calendar.logTime(of: time) else { return .done }

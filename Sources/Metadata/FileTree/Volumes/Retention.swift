@@ -22,7 +22,8 @@ extension FileTree {
                 missedPeriods(kind, of: volume, at: time) >= volume.schedule.kept[kind]
             else { return .refused(Refusal(.metadataLimit, 0)) }
         }
-        context = ChangeContext(time: time, rules: rules)
+        beginChange(ChangeContext(time: time, rules: rules))
+        defer { endChange() }
         do throws(Refusal) {
             let name = VolumeSnapshot.name(of: kind, at: time)
             try manage(.snapshot(id, name: name, kind, identity: identity), by: .none)

@@ -300,7 +300,8 @@ extension FileTree {
         at time: Timestamp, rules: Rules, isShortOfSpace: Bool, scope: ExpiryScope?,
         _ sessions: () -> SessionCensus
     ) {
-        context = ChangeContext(time: time, rules: rules)
+        beginChange(ChangeContext(time: time, rules: rules))
+        defer { endChange() }
         convert(limit: Self.step.inodes, sessions)
         passRows(limit: Self.step.rows)
         expire(scope, isShortOfSpace: isShortOfSpace, limit: Self.step.rows)

@@ -9,7 +9,8 @@ extension FileTree {
         throws(FileError) -> Bool
     {
         guard hasVolumes else { return true }
-        self.context = context
+        beginChange(context)
+        defer { endChange() }
         switch change {
         case .lock, .unlock, .volume(.create), .volume(.freezeCold): return true
         default: break

@@ -14,13 +14,12 @@ package struct EventLog: Sendable {
     /// In ascending order of their numbers.
     package private(set) var all: [CellEvent] = []
     /// The time and the rules of the command that is being applied.
-    private var time = Timestamp.zero
-    private var rules = Rules(format: 0)
+    private var command: (time: Timestamp, rules: Rules)?
     /// The label of the client that sent the command.
     var author: String?
 
     mutating func advance(to time: Timestamp, rules: Rules) {
-        (self.time, self.rules, author) = (time, rules, nil)
+        (command, author) = ((time, rules), nil)
     }
 
     /// The first page of the events after a number.
@@ -37,6 +36,7 @@ package struct EventLog: Sendable {
         _ kind: CellEvent.Kind, _ subject: UInt64, _ name: String = "", remarks: [String] = [],
         merges: Bool = true
     ) {
+        guard let (time, rules) = command else { preconditionFailure("only a command has events") }
         guard rules.has(kind.rule) else { return }
         let isAudit = rules.has(.eventAuthors)
         let remarks = isAudit ? remarks + (author.map { ["by \($0)"] } ?? []) : []
