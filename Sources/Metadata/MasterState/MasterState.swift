@@ -112,7 +112,8 @@ package struct MasterState: Sendable {
         case .freeLeases(let version): freeLeases(through: version)
         case .freeLease(let session, let volume): tree.freeLease(of: session, in: volume)
         case .freeLocks(let session): confirmFence(of: session)
-        case .exemptSessions(let number, let ids): tree.noteRefreshed(Set(ids), after: number)
+        case .exemptSessions(let number, let ids):
+            Conversions.noteRefreshed(Set(ids), after: number, &tree)
         case .archive(let step): return apply(step)
         case .skipRestore(let number): return skipRestore(number)
         case .coldBarrier(let volume):

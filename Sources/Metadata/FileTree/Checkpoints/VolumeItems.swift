@@ -26,15 +26,8 @@ struct VolumeItemEncoder: Sendable {
             }
             slot += 1
         case .lease: writer.walk(tree.leases.held) { $0.put($1) }
-        case .conversion: writer.writeOnce(tree.conversions.exclusive) { $0.put($1) }
-        case .pendingDirectory:
-            guard tree.conversions.exclusive != nil else { return writer.leave(.pendingDirectory) }
-            writer.walk(tree.conversions.visits) { $0.put($1.inode) }
-        case .concurrentConversion:
-            guard tree.conversions.exclusive == nil else { return writer.leave(.conversionVisit) }
-            writer.walk(tree.conversions.running) { $0.put($1) }
-        case .conversionVisit: writer.walk(tree.conversions.visits) { $0.put($1) }
-        case .linkConflict: writer.walk(tree.conversions.conflicts) { $0.put($1) }
+        case .conversion, .pendingDirectory, .concurrentConversion, .conversionVisit, .linkConflict:
+            tree.conversions.encodeNext(into: &writer)
         case .volumeSnapshot: writer.walk(tree.snapshots.entries) { $0.put($1) }
         case .inodeRow: writer.walk(tree.history.inodes) { $0.put($1) }
         case .nameRow: writer.walk(tree.history.names) { $0.put($1) }
@@ -103,7 +96,7 @@ extension FileTree {
             history[Int(slot)] = Stamps(inode: try reader.get(), content: try reader.get())
         case .lease: leases.put(try reader.get(), &volumes)
         case .conversion, .pendingDirectory, .concurrentConversion, .conversionVisit, .linkConflict:
-            return try readConversion(item, &reader)
+            return try conversions.read(item, &reader, volumes)
         case .volumeSnapshot:
             let entry: SnapshotTable.Entry = try reader.get()
             return entry.key <= counters.barrier && snapshots.append(entry)
@@ -170,30 +163,6 @@ extension FileTree {
             layers.stripes.add(encoding)
         }
         return true
-    }
-
-    private mutating func readConversion(_ item: MetadataItem, _ reader: inout ByteReader)
-        throws(DecodeError) -> Bool
-    {
-        switch item {
-        case .pendingDirectory:
-            guard let id = conversions.exclusive?.volume else { return false }
-            return conversions.visits.append(ConversionTable.Visit(id, .walking, try reader.get()))
-        case .conversionVisit:
-            let visit: ConversionTable.Visit = try reader.get()
-            return conversions[visit.volume]?.isExclusive == false
-                && conversions.visits.append(visit)
-        case .linkConflict:
-            conversions.add(try reader.get())
-            return true
-        default:
-            var state: Conversion = try reader.get()
-            state.isExclusive = item == .conversion
-            guard let parent = volumes[state.volume]?.parent, parent != state.volume,
-                Set([state.from, state.to]) == [state.volume, parent], conversions.exclusive == nil
-            else { return false }
-            return conversions.running.append(state)
-        }
     }
 
     private mutating func readRow(_ item: MetadataItem, _ reader: inout ByteReader)

@@ -48,7 +48,7 @@ package struct FileTree: Sendable {
     package internal(set) var delegations = Delegations()
     package internal(set) var volumes = VolumeTable()
     package internal(set) var leases = LeaseTable()
-    @Indirect package internal(set) var conversions = ConversionTable()
+    @Indirect package internal(set) var conversions = Conversions()
     @Indirect package internal(set) var snapshots = SnapshotTable()
     @Indirect package internal(set) var history = HistoryTable()
     package internal(set) var layers = LayerTable()

@@ -195,7 +195,7 @@ extension FileTree {
         } else {
             insertName(parent, name, inode)
         }
-        if hasVolumes { noteEntry(of: slot, in: parent) }
+        if hasVolumes { Conversions.noteEntry(of: slot, in: parent, &self) }
     }
 
     mutating func unlink(
@@ -245,7 +245,7 @@ extension FileTree {
         noteChange(slot)
         // A conversion would not notice that the only link is now outside its volume.
         if hasVolumes, let home = inodes.find(InodeID(rawValue: inodes[slot].home)) {
-            adopt(slot, into: home)
+            Conversions.adopt(slot, into: home, &self)
         }
         guard inodes[slot].links == 0 else { return }
         // The holds of `keepReachable` end here. `holders` lists the sessions that still need one.

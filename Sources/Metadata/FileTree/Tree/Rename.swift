@@ -101,7 +101,7 @@ extension FileTree {
     private mutating func setParent(_ inode: InodeID, from source: Int, to target: Int) {
         guard let slot = inodes.find(inode) else { preconditionFailure("a name leads to an inode") }
         noteChange(slot)
-        if hasVolumes { noteEntry(of: slot, in: target) }
+        if hasVolumes { Conversions.noteEntry(of: slot, in: target, &self) }
         guard inodes[slot].kind == .directory else {
             return placeLink(slot, in: inodes.id(target), from: inodes.id(source))
         }

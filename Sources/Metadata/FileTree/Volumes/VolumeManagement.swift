@@ -210,22 +210,24 @@ extension FileTree {
 
     private mutating func createVolume(at directory: InodeID) throws(Refusal) {
         guard !isVolumeRoot(directory) else { throw Refusal(.isVolume, 0) }
-        guard !delaysCreation(at: directory) else { throw Refusal(.conversionOpen, 0) }
+        guard !conversions.delaysCreation(at: directory, self) else {
+            throw Refusal(.conversionOpen, 0)
+        }
         // From log format 4 on, history rows and leases bound the records of removed volumes.
         guard volumes.index.liveCount < Limits.volumes,
-            context.hasConcurrentConversions || volumes.entries.count < 2 * Limits.volumes,
+            context.rules.has(.concurrentConversions) || volumes.entries.count < 2 * Limits.volumes,
             volumes.counters.volume.rawValue < .max
         else { throw Refusal(.tooManyVolumes, 0) }
         let id = VolumeID(rawValue: volumes.counters.volume.rawValue + 1)
         volumes.counters.volume = id
         let volume = Volume(id: id, root: directory, parent: self.volume(of: directory))
         volumes.insert(volume)
-        beginConversion(of: volume, isRemoval: false)
+        Conversions.begin(volume, isRemoval: false, &self)
     }
 
     private mutating func removeVolume(_ id: VolumeID) throws(Refusal) {
         let volume = try active(id)
-        guard !delaysRemoval(of: volume) else { throw Refusal(.conversionOpen, 0) }
+        guard !conversions.delaysRemoval(of: volume) else { throw Refusal(.conversionOpen, 0) }
         guard snapshots.count(of: id) == 0 else { throw Refusal(.hasSnapshots, 0) }
         guard deleted.usage(in: id).files == 0 else { throw Refusal(.hasDeletedFiles, 0) }
         guard volume.settings.goal == nil else { throw Refusal(.hasOwnGoal, 0) }
@@ -236,7 +238,7 @@ extension FileTree {
             ($0.settings, $0.mirror, $0.supplement) = (VolumeSettings(), nil, Volume.Supplement())
             $0.storage = StorageOptions()
         }
-        beginConversion(of: volume, isRemoval: true)
+        Conversions.begin(volume, isRemoval: true, &self)
     }
 
     private mutating func configure(_ id: VolumeID, _ new: VolumeSettings) throws(Refusal) {
@@ -268,7 +270,8 @@ extension FileTree {
 
     /// Whether a conversion or the removal of a snapshot can make progress.
     package var hasSteps: Bool {
-        !snapshots.removed.isEmpty || conversions.running.contains { canAdvance($0) }
+        !snapshots.removed.isEmpty
+            || conversions.running.contains { conversions.canAdvance($0, self) }
     }
     /// Whether deleted files, snapshots or removed volumes are due. Without a scope, this visits
     /// every volume.
@@ -302,7 +305,7 @@ extension FileTree {
     ) {
         beginChange(ChangeContext(time: time, rules: rules))
         defer { endChange() }
-        convert(limit: Self.step.inodes, sessions)
+        Conversions.step(limit: Self.step.inodes, sessions, &self)
         passRows(limit: Self.step.rows)
         expire(scope, isShortOfSpace: isShortOfSpace, limit: Self.step.rows)
         for unused in unusedVolumes(rules: rules) { volumes.forget(unused) }

@@ -195,7 +195,7 @@ extension FileTree {
             if let lease = leases.lease(of: session, in: volume), lease.number <= number {
                 leases.remove(lease, &volumes)
             }
-        case .refreshed(let number): noteRefreshed([session], after: number)
+        case .refreshed(let number): Conversions.noteRefreshed([session], after: number, &self)
         case .thaw(let file), .overlay(let file, _, _):
             let slot = try fileSlot(file)
             return .opened(attributes(slot), headLayout(slot))
@@ -238,7 +238,7 @@ extension FileTree {
         guard hasVolumes else { return false }
         let held = leases.leases(of: session)
         for lease in held { leases.expire(session, in: lease.volume, &volumes) }
-        endRefreshes(of: session, isLost: isLost)
+        Conversions.endRefreshes(of: session, isLost: isLost, &self)
         volumes.claims.remove(session)
         cancelEncodings(of: session)
         for id in snapshots.temporary(of: session) { snapshots.hide(id) }

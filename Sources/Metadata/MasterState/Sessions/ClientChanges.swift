@@ -42,7 +42,7 @@ extension MasterState {
             rules.has(.concurrentConversions)
         {
             // This precedes the key's check, because a key no longer reaches a removed volume.
-            if tree.isOutdated(label: id, of: session) { throw .notFound }
+            if tree.conversions.isOutdated(label: id, of: session, tree) { throw .notFound }
             key = key.map { tree.key($0, forLeaseOf: id) }
         }
         guard let key else { return change }

@@ -101,7 +101,8 @@ struct VolumeReport {
                 isEnabled: tree.hasVolumes,
                 conflict: tree.volumes.conflict.flatMap { visible([$0])[0] })
         case .volumeAt(let directory):
-            let found = [tree.volume(at: directory)].compactMap(\.self).filter(isVisible)
+            let found = [tree.conversions.volume(at: directory, tree.volumes)].compactMap(\.self)
+                .filter(isVisible)
             let conflict = tree.conversions.conflict(at: directory)
             return .volumeDetails(
                 statuses(of: found), next: nil, isEnabled: tree.hasVolumes,
@@ -198,7 +199,8 @@ struct VolumeReport {
             if let conversion = tree.conversions[volume.id] {
                 status.converted = conversion.visited
                 status.awaited =
-                    conversion.awaited.first ?? tree.obstacle(toWalkOf: conversion)?.holder
+                    conversion.awaited.first
+                    ?? tree.conversions.obstacle(to: conversion, tree)?.holder
             }
             return status
         }

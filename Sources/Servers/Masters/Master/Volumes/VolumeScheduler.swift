@@ -248,8 +248,9 @@ struct VolumeScheduler: Sendable {
     /// Recalls the delegations and the labels that conversions wait for (V9).
     mutating func advanceConversions(_ sharing: inout Sharing, _ context: inout MasterContext) {
         guard !context.metadata.tree.conversions.isEmpty else { return }
-        for conversion in context.metadata.tree.conversions.running {
-            sharing.recall(context.metadata.tree.obstacle(toWalkOf: conversion), context)
+        let tree = context.metadata.tree
+        for conversion in tree.conversions.running {
+            sharing.recall(tree.conversions.obstacle(to: conversion, tree), context)
         }
         barriers.notify(refreshes.advance(&sharing, &context))
     }
