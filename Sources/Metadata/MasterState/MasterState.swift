@@ -107,7 +107,7 @@ package struct MasterState: Sendable {
         case .record(let kind, let subject, let name):
             events.note(
                 kind, subject, name, merges: kind == .copyAbandoned || kind == .clientLostWrites)
-        case .maintainVolumes(let isShort): maintainVolumes(nil, isShortOfSpace: isShort)
+        case .maintainVolumes(let isShort): maintainVolumes(allVolumes, isShortOfSpace: isShort)
         case .maintainScope(let scope, let isShort): maintainVolumes(scope, isShortOfSpace: isShort)
         case .freeLeases(let version): freeLeases(through: version)
         case .freeLease(let session, let volume): tree.freeLease(of: session, in: volume)
@@ -191,7 +191,7 @@ package struct MasterState: Sendable {
         for key in keys.ended(at: date) { revoke(key) }
     }
 
-    private mutating func maintainVolumes(_ scope: ExpiryScope?, isShortOfSpace: Bool) {
+    private mutating func maintainVolumes(_ scope: ExpiryScope, isShortOfSpace: Bool) {
         tree.maintain(at: date, rules: rules, isShortOfSpace: isShortOfSpace, scope: scope) {
             [sessions] in
             SessionCensus(live: sessions.records.map(\.id), lastFenced: sessions.fences.last)

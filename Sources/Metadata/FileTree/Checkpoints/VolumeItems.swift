@@ -106,12 +106,7 @@ extension FileTree {
         case .deletedName:
             let row: DeletedRow = try reader.get()
             let kind = inodes.find(row.inode).flatMap { inodes[$0].kind }
-            deleted.insert(row)
-            let copied = row.copy.map { $0.record.kind }
-            guard row.key.number <= counters.deleted, kind != .directory else { return false }
-            return row.isRestoredFile
-                ? copied.count == 1 && copied[0] != nil
-                : copied == (kind == nil ? [.directory] : [])
+            return deleted.restore(row, kind: kind) && row.key.number <= counters.deleted
         case .volumeSupplement:
             let (id, supplement): (VolumeID, Volume.Supplement) = try (reader.get(), reader.get())
             volumes.update(id) { $0.supplement = supplement }

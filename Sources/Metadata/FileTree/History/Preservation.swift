@@ -96,10 +96,7 @@ extension FileTree {
 
     /// Reclaims at most `limit` rows of hidden snapshots, in equal shares by volume (V31).
     mutating func passRows(limit: Int) {
-        guard let oldest = snapshots.removed.first else { return }
-        guard context.rules.has(.metadataLimits) else {
-            return passRows(of: oldest, limit: limit)
-        }
+        guard !snapshots.removed.isEmpty else { return }
         // The log time stands in for a cursor, which checkpoints would have to store.
         var random = SeededRandom(seed: UInt64(truncatingIfNeeded: context.time.nanoseconds))
         let served = snapshots.oldestHidden(turn: random.next(), limit: ExpiryScope.limit)
@@ -107,7 +104,7 @@ extension FileTree {
     }
 
     /// Passes at most `limit` rows of a hidden snapshot to its predecessor, or frees them.
-    private mutating func passRows(of hidden: BarrierNumber, limit: Int) {
+    mutating func passRows(of hidden: BarrierNumber, limit: Int) {
         let keys = history.lastRows(of: hidden, limit: limit)
         for key in keys {
             guard let row = history.head(key) else { preconditionFailure("a listed row exists") }

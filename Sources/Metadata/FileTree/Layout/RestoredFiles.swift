@@ -48,17 +48,12 @@ extension FileTree {
         return skipVolumeIdentifiers(rules)
     }
 
-    /// Before log format 5, this also gives every snapshot a new identity.
     private mutating func skipVolumeIdentifiers(_ rules: Rules) -> Bool {
         guard hasVolumes else { return true }
         let (barrier, skipped) = (volumes.counters.barrier.rawValue, UInt32(1 << 20))
         guard barrier < .max - 2 * skipped else { return false }
         volumes.counters.barrier = BarrierNumber(rawValue: barrier + skipped)
-        for entry in snapshots.entries where !rules.has(.keptIdentities) {
-            snapshots.update(entry.key) {
-                $0.identity = ($0.identity ^ UInt64(barrier)) &* 0x9E37_79B9_7F4A_7C15 | 1
-            }
-        }
+        if !rules.has(.keptIdentities) { snapshots.renewIdentities(salt: barrier) }
         return layers.raiseTruncations(by: Limits.loadedTruncations)
     }
 

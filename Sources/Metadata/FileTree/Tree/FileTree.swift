@@ -52,7 +52,7 @@ package struct FileTree: Sendable {
     @Indirect package internal(set) var snapshots = SnapshotTable()
     @Indirect package internal(set) var history = HistoryTable()
     package internal(set) var layers = LayerTable()
-    @Indirect package internal(set) var deleted = DeletedTable()
+    @Indirect package internal(set) var deleted = DeletedFiles()
     /// Events that the caller has not taken yet.
     var events: [VolumeEvent] = []
     /// The sum of all file sizes. It needs 128 bits because each size can reach 2^44.

@@ -204,7 +204,7 @@ extension FileTree {
         let parent = try directorySlot(parent)
         guard let entry = find(name, in: parent) else { throw .notFound }
         guard inodes[known(entry)].kind != .directory else { throw .isDirectory }
-        noteDeletion(of: entry, in: parent)
+        DeletedFiles.keep(entry, in: parent, &self)
         removeName(parent, entry)
         dropLink(entry, from: parent, holders)
         return .done
@@ -218,7 +218,7 @@ extension FileTree {
         let slot = known(entry)
         guard inodes[slot].kind == .directory else { throw .notDirectory }
         guard inodes[slot].size == 0 else { throw .notEmpty }
-        noteDeletion(of: entry, in: parent)
+        DeletedFiles.keep(entry, in: parent, &self)
         removeName(parent, entry)
         dropLink(entry, from: parent, [])
         return .done
@@ -238,7 +238,7 @@ extension FileTree {
         let slot = known(entry)
         guard inodes[slot].kind != .directory else {
             self[parent].links -= 1
-            return dispose(of: entry.inode)
+            return DeletedFiles.dispose(of: entry.inode, &self)
         }
         self[slot] = homes.unlink(entry.inode, inodes[slot], from: inodes.id(parent))
         defer { recount(entry.inode) }
@@ -250,7 +250,7 @@ extension FileTree {
         guard inodes[slot].links == 0 else { return }
         // The holds of `keepReachable` end here. `holders` lists the sessions that still need one.
         if orphans.holderCount(of: entry.inode) > 0 { orphans.remove(entry.inode) }
-        if holders.isEmpty { dispose(of: entry.inode) }
+        if holders.isEmpty { DeletedFiles.dispose(of: entry.inode, &self) }
         for session in holders { orphans.hold(entry.inode, by: session) }
     }
 
@@ -277,7 +277,9 @@ extension FileTree {
 
     /// Releases a session's hold on an orphan, and frees the inode if that was the last one.
     mutating func release(_ inode: InodeID, by session: SessionID) {
-        if orphans.release(inode, by: session), !isLinked(inode) { dispose(of: inode) }
+        if orphans.release(inode, by: session), !isLinked(inode) {
+            DeletedFiles.dispose(of: inode, &self)
+        }
     }
     func isLinked(_ inode: InodeID) -> Bool {
         inodes.find(inode).map { inodes[$0].links > 0 } ?? false

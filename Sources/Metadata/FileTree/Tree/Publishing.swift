@@ -41,13 +41,13 @@ extension FileTree {
             self[slot].flags.remove(.linkable)
         }
         if let replaced = plan.replaced, new.keepsReplaced || !isExpendable(replaced) {
-            noteDeletion(of: replaced, in: parent, isReplaced: true)
+            DeletedFiles.keep(replaced, in: parent, isReplaced: true, &self)
         }
         addLink(slot, parent, new.name, replacing: plan.replaced)
         if let replaced = plan.replaced { dropLink(replaced, from: parent, request.holders) }
         if let (directory, entry) = plan.staged {
             if entry.inode != file.inode, !isExpendable(entry) {
-                noteDeletion(of: entry, in: directory)
+                DeletedFiles.keep(entry, in: directory, &self)
             }
             removeName(directory, entry)
             dropLink(entry, from: directory, request.stagedHolders)
@@ -159,7 +159,9 @@ extension FileTree {
         guard try holds(removal.condition, for: entry) else { return .unmet }
         let record = inodes[known(entry)]
         guard record.kind != .directory || record.size == 0 else { throw .notEmpty }
-        if removal.keepsDeleted || !isExpendable(entry) { noteDeletion(of: entry, in: parent) }
+        if removal.keepsDeleted || !isExpendable(entry) {
+            DeletedFiles.keep(entry, in: parent, &self)
+        }
         removeName(parent, entry)
         dropLink(entry, from: parent, removal.holders)
         return .done

@@ -77,7 +77,7 @@ extension FileTree {
         _ source: Int, _ entry: Dentry, _ target: Int, _ newName: [UInt8],
         _ replaced: Dentry?, _ holders: [SessionID]
     ) {
-        if let replaced { noteDeletion(of: replaced, in: target, isReplaced: true) }
+        if let replaced { DeletedFiles.keep(replaced, in: target, isReplaced: true, &self) }
         removeName(source, entry)
         if let replaced {
             replaceName(target, replaced, with: entry.inode)

@@ -87,20 +87,4 @@ extension FileTree {
         }
     }
 
-    /// Whether a claim of the acting session keeps this removal out of the deleted files.
-    func isDiscarded(_ slot: Int) -> Bool {
-        guard let entry = volumes.claims.entries[context.spender] else { return false }
-        let record = inodes[slot]
-        guard volumes.covers(entry.volume, record.volume) else { return false }
-        // Earlier deletions in a directory need its row for their paths.
-        if deleted.hasEntries(in: inodes.id(slot)) { return false }
-        switch entry.claim {
-        // The key could as well truncate the file.
-        case .clone(_, _, let isSquashed): return !isSquashed || record.user != 0
-        // No snapshot has what another client writes during a restore.
-        case .rewrite:
-            return record.kind == .directory || volumes[entry.volume]?.mirror != nil
-                || max(record.born, record.modified) < entry.since
-        }
-    }
 }

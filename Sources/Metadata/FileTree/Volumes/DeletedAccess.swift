@@ -30,7 +30,7 @@ package struct DeletedAccess {
         guard let version = row.copy.first ?? tree.inodes.find(row.inode).map(tree.version) else {
             return nil
         }
-        let (object, details) = (version.record.attributes(of: row.inode), tree.details(of: row))
+        let (object, details) = (version.record.attributes(of: row.inode), row.details(in: tree))
         var entry = DeletedEntry(
             DeletedFile(key: row.key, time: row.time, path: [], attributes: object),
             parent: row.place.parent)
@@ -41,7 +41,7 @@ package struct DeletedAccess {
         if isUnrestricted { return entry }
         guard keyReaches(row) else { return nil }
         guard checksOrigin else { return entry }
-        let around = tree.directories(around: row)
+        let around = tree.deleted.directories(around: row, tree)
         entry.isOwn = [0, object.user, details.origin.remover?.user].contains(scope.user)
         guard entry.isOwn || row.isDirectory, wasVisible(details), let parent = around.first,
             isSearchable(around.map { $0.inode }), userHas(.read, on: parent.inode)
@@ -54,7 +54,7 @@ package struct DeletedAccess {
     /// Whether the key could list the name if it existed now.
     private func keyReaches(_ row: DeletedRow) -> Bool {
         guard let key else { return true }
-        let (outer, live) = tree.ancestry(of: row)
+        let (outer, live) = tree.deleted.ancestry(of: row, tree)
         let rights =
             outer.flatMap { $0.copy }.map { key.rights(on: $0.record.attributes(of: $0.inode)) }
             + [tree.rights(on: live, with: key, by: session) ?? []]

@@ -25,7 +25,7 @@ extension DeletedAccess {
             return ([], DeletedKey(volume: volume, number: .max))
         }
         let rows = scanned.prefix(Limits.purgedNames).prefix { $0.key.volume == volume }
-        let ancestries = rows.map(tree.ancestry)
+        let ancestries = rows.map { tree.deleted.ancestry(of: $0, tree) }
         let starts = tree.paths(of: ancestries.map { $0.live }, limit: limit)
         var (entries, room) = ([DeletedEntry](), min(bytes, Limits.frameHead / 2))
         for (index, row) in rows.enumerated() {

@@ -20,10 +20,6 @@ package struct ExpiryScope: Hashable, Listed {
 }
 
 extension FileTree {
-    /// The scope of a step that names none.
-    var allVolumes: ExpiryScope {
-        ExpiryScope(volumes: volumeIDs(after: .none, limit: .max), isShortOfMemory: false)
-    }
 
     /// The next volumes in ascending order. Rows of deleted files can outlive their volume's
     /// record, so their labels are included.
@@ -33,37 +29,21 @@ extension FileTree {
         return Array(Set(ids + deleted.volumes(after: last, limit: limit)).sorted().prefix(limit))
     }
 
-    /// Whether a step would expire something in this volume. Needs log format 4.
+    /// Whether a step would expire something in this volume.
     package func hasExpired(in volume: VolumeID, at time: Timestamp, isShortOfMemory: Bool) -> Bool
     {
-        hasDueDeleted(in: volume, at: time)
+        deleted.isDue(in: volume, at: time, self)
             || hasDueSnapshots(in: volume, at: time, isShortOfMemory: isShortOfMemory)
     }
 
-    /// Whether `expire` has work.
-    func hasExpired(_ scope: ExpiryScope?, _ context: ChangeContext, isShortOfSpace: Bool) -> Bool {
-        guard context.hasDeletedDetails else {
-            return !expiringVolumes(at: context.time, isShortOfSpace: isShortOfSpace).isEmpty
-        }
-        let scope = scope ?? allVolumes
-        return !deleted.bareRows.isEmpty || relief(scope, isShortOfSpace: isShortOfSpace) != nil
-            || scope.volumes.contains {
-                hasExpired(in: $0, at: context.time, isShortOfMemory: scope.isShortOfMemory)
-            }
-    }
-
     /// Purges about `limit` due rows in equal shares, and as many for a shortage of the cell.
-    mutating func expire(_ scope: ExpiryScope?, isShortOfSpace: Bool, limit: Int) {
-        guard context.hasDeletedDetails else {
-            return expireOldest(at: context.time, isShortOfSpace: isShortOfSpace, limit: limit)
-        }
-        let scope = scope ?? allVolumes
+    mutating func expire(_ scope: ExpiryScope, isShortOfSpace: Bool, limit: Int) {
         for id in scope.volumes { expireSnapshots(in: id, isShortOfMemory: scope.isShortOfMemory) }
-        guard deleted.bareRows.isEmpty else { return completeBareRows(limit: limit) }
-        let due = scope.volumes.filter { hasDueDeleted(in: $0, at: context.time) }
-        for id in due { expireDeleted(in: id, limit: max(1, limit / due.count)) }
-        if let relief = relief(scope, isShortOfSpace: isShortOfSpace) {
-            relieve(relief, limit: limit)
+        guard deleted.bareRows.isEmpty else { return BareRows.complete(limit: limit, &self) }
+        let due = scope.volumes.filter { deleted.isDue(in: $0, at: context.time, self) }
+        for id in due { DeletedFiles.expire(in: id, limit: max(1, limit / due.count), &self) }
+        if let relief = deleted.relief(scope, isShortOfSpace: isShortOfSpace) {
+            DeletedFiles.relieve(relief, limit: limit, &self)
         }
     }
 }

@@ -273,42 +273,41 @@ extension FileTree {
         !snapshots.removed.isEmpty
             || conversions.running.contains { conversions.canAdvance($0, self) }
     }
-    /// Whether deleted files, snapshots or removed volumes are due. Without a scope, this visits
-    /// every volume.
-    package func hasExpired(
-        at time: Timestamp, rules: Rules, isShortOfSpace: Bool, scope: ExpiryScope? = nil
-    ) -> Bool {
-        !unusedVolumes(rules: rules).isEmpty
-            || hasExpired(
-                scope, ChangeContext(time: time, rules: rules), isShortOfSpace: isShortOfSpace)
+    /// Whether deleted files, snapshots or removed volumes are due.
+    package func hasExpired(in scope: ExpiryScope, at time: Timestamp, isShortOfSpace: Bool) -> Bool
+    {
+        !unusedVolumes.isEmpty || !deleted.bareRows.isEmpty
+            || deleted.relief(scope, isShortOfSpace: isShortOfSpace) != nil
+            || scope.volumes.contains {
+                hasExpired(in: $0, at: time, isShortOfMemory: scope.isShortOfMemory)
+            }
     }
-    /// Some removed volumes to which no lease, history row or other volume refers (V28).
-    private func unusedVolumes(rules: Rules) -> [VolumeID] {
-        let countsRows = rules.has(.concurrentConversions)
-        let unused = volumes.index.volumes(.removed, in: 0...UInt64.max).filter { id in
-            (countsRows ? history.bytes(in: id) == 0 : !mayHaveRows(id))
-                && !volumes.index.contains(.nested, UInt64(id.rawValue)) && !leases.isHeld(in: id)
-        }
-        return Array(unused.sorted().prefix(countsRows ? Self.step.rows : 1))
+    /// The removed volumes to which no lease or other volume refers, in ascending order.
+    var unleasedRemovedVolumes: [VolumeID] {
+        volumes.index.volumes(.removed, in: 0...UInt64.max).filter { id in
+            !volumes.index.contains(.nested, UInt64(id.rawValue)) && !leases.isHeld(in: id)
+        }.sorted()
     }
-    /// The rule of log format 3: any older snapshot of an enclosing volume may have such rows.
-    private func mayHaveRows(_ id: VolumeID) -> Bool {
-        let end = BarrierNumber(rawValue: (volumes[id]?.barrier.rawValue ?? 0) + 1)
-        return !snapshots.removed.isEmpty
-            || snapshots.newest(covering: id, before: end, volumes) != .none
+    /// Those to which no history row refers either (V28).
+    private var unusedVolumes: [VolumeID] {
+        unleasedRemovedVolumes.filter { history.bytes(in: $0) == 0 }
     }
 
     /// Does a bounded amount of each kind of background work.
     package mutating func maintain(
-        at time: Timestamp, rules: Rules, isShortOfSpace: Bool, scope: ExpiryScope?,
+        at time: Timestamp, rules: Rules, isShortOfSpace: Bool, scope: ExpiryScope,
         _ sessions: () -> SessionCensus
     ) {
         beginChange(ChangeContext(time: time, rules: rules))
         defer { endChange() }
         Conversions.step(limit: Self.step.inodes, sessions, &self)
+        guard rules.has(.retention) else {
+            return SerialMaintenance.step(
+                isShortOfSpace: isShortOfSpace, limit: Self.step.rows, &self)
+        }
         passRows(limit: Self.step.rows)
         expire(scope, isShortOfSpace: isShortOfSpace, limit: Self.step.rows)
-        for unused in unusedVolumes(rules: rules) { volumes.forget(unused) }
+        for unused in unusedVolumes.prefix(Self.step.rows) { volumes.forget(unused) }
     }
     /// Deleted files are kept for their full time after a forward jump of the clock.
     package mutating func noteClockJump(at time: Timestamp) {

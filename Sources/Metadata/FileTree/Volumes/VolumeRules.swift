@@ -116,7 +116,7 @@ extension FileTree {
         case .volume(.claim(.rewrite(let id, let result, _)?)):
             volumes.entries[id].map { (id, result - volumes.committed($0)) }
         case .volume(let change):
-            change.undeletion.map { (volume(of: $0.place.parent), usage(of: $0)) }
+            change.undeletion.map { (volume(of: $0.place.parent), deleted.usage(of: $0, self)) }
         default: nil
         }
     }
@@ -168,7 +168,8 @@ extension FileTree {
         case .freezeCold(let file): return [file]
         case .claim(.clone(let place, _, _)?): return [place.parent]
         case .clone(let items): return Set(items.map { $0.target }).sorted()
-        case .undelete, .restoreDeleted: return change.undeletion.map(touched(by:)) ?? []
+        case .undelete, .restoreDeleted:
+            return change.undeletion.map { deleted.touched(by: $0, self) } ?? []
         // The holder of the parent could otherwise remove the directory in its journal.
         case .create(let directory): return [directory, (try? parent(of: directory)) ?? directory]
         default: return []
@@ -202,10 +203,10 @@ extension FileTree {
         case .clone(let items): return try clone(items, by: session)
         case .cloneContent(let source, let target):
             return try cloneContent(of: source, into: target, by: session)
-        case .undelete(let key, let parent, let name):
-            return try undelete(Undeletion(.deleted(key), parent: parent, name: name), by: session)
-        case .restoreDeleted(let undeletion): return try undelete(undeletion, by: session)
-        case .purge(let keys): purge(selected: keys)
+        case .undelete, .restoreDeleted:
+            guard let undeletion = change.undeletion else { throw .invalid }
+            return try DeletedFiles.undelete(undeletion, by: session, &self)
+        case .purge(let keys): DeletedFiles.purge(selected: keys, &self)
         case .freezeCold(let file): return try freezeCold(file)
         case .finishEncoding(let stored): return finishEncoding(stored)
         case .cancelEncoding(let layer, let stripe): cancelEncoding(layer, stripe)

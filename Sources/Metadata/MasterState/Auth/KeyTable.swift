@@ -135,9 +135,6 @@ package struct KeyTable: Sendable {
         restricted.isEmpty ? nil : restricted[session].flatMap { keys[$0.keyID] }
     }
 
-    /// The numbers of the keys that have a session.
-    package var keysInUse: Set<UInt64> { Set(restricted.map(\.keyID)) }
-
     func sessions(of key: ClientKey) -> [SessionID] {
         restricted.filter { $0.keyID == key.id }.map(\.session)
     }

@@ -243,12 +243,6 @@ extension MasterState {
         tree.freeLocks(of: session, recoveryContext)
     }
 
-    /// The context in which the masters complete the changes of a lost session. Logs before format
-    /// 6 did so under the rules of format 0, which keep no content versions.
-    var recoveryContext: ChangeContext {
-        ChangeContext(time: date, rules: rules.has(.safeDefaults) ? rules : Rules(format: 0))
-    }
-
     /// Frees the write leases of the sessions that every set fences, up to a version of the list.
     mutating func freeLeases(through version: UInt64) {
         for session in tree.fenceableLeaseHolders

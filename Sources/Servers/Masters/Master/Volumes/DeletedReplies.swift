@@ -28,7 +28,7 @@ extension FileTree {
     func spaceWait(at time: Timestamp, isNearlyFull: () -> Bool) -> UInt32 {
         let hasPurged = deleted.lastReclaim > .zero && time - deleted.lastReclaim < Self.freeingTime
         if hasPurged || deleted.holdsSpace && isNearlyFull() { return Self.waits.purge }
-        if hasDeletedOrphans(since: time.orphanHorizon) {
+        if deleted.hasOrphans(since: time.orphanHorizon, self) {
             return UInt32(Limits.orphanTime.wholeSeconds) + Self.waits.report
         }
         return deleted.holdsSpace ? Self.waits.report : 0

@@ -235,8 +235,7 @@ struct VolumeScheduler: Sendable {
         if context.metadata.tree.hasSteps || !expiries.isEmpty
             || isCheckDue
                 && context.metadata.tree.hasExpired(
-                    at: context.date, rules: context.metadata.rules,
-                    isShortOfSpace: mustPurge(), scope: expiries.scope)
+                    in: expiries.scope, at: context.date, isShortOfSpace: mustPurge())
         {
             steps.request(now: context.now)
         }
@@ -263,7 +262,7 @@ struct VolumeScheduler: Sendable {
         let hasMore =
             state.tree.hasSteps || !expiries.isEmpty
             || state.tree.hasExpired(
-                at: state.date, rules: state.rules, isShortOfSpace: false, scope: expiries.scope)
+                in: expiries.scope, at: state.date, isShortOfSpace: false)
         steps.end(hasMore: hasMore, now: context.now)
     }
 
