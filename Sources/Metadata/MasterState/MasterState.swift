@@ -116,14 +116,12 @@ package struct MasterState: Sendable {
             Conversions.noteRefreshed(Set(ids), after: number, &tree)
         case .archive(let step): return apply(step)
         case .skipRestore(let number): return skipRestore(number)
-        case .coldBarrier(let volume):
-            return tree.passColdBarrier(of: volume, at: date, rules: rules)
+        case .coldBarrier(let volume): return tree.passColdBarrier(of: volume, context)
         case .createGroup(let groupClass, let disks, let old):
             return createGroup(groupClass, on: disks, replacing: old)
         case .endGroup(let group): return endGroup(group)
         case .scheduledSnapshot(let volume, let identity):
-            return tree.takeScheduledSnapshot(
-                of: volume, identity: identity, at: date, rules: rules)
+            return tree.takeScheduledSnapshot(of: volume, identity: identity, context)
         }
         return .done
     }
@@ -192,8 +190,7 @@ package struct MasterState: Sendable {
     }
 
     private mutating func maintainVolumes(_ scope: ExpiryScope, isShortOfSpace: Bool) {
-        tree.maintain(at: date, rules: rules, isShortOfSpace: isShortOfSpace, scope: scope) {
-            [sessions] in
+        tree.maintain(scope, isShortOfSpace: isShortOfSpace, context) { [sessions] in
             SessionCensus(live: sessions.records.map(\.id), lastFenced: sessions.fences.last)
         }
     }
@@ -269,6 +266,7 @@ extension MasterState {
     /// The newest format that the log may contain.
     package var format: UInt16 { settings.facts.format }
     @inline(__always) package var rules: Rules { Rules(format: format) }
+    @inline(__always) var context: ChangeContext { ChangeContext(time: date, rules: rules) }
     package var policy: CellPolicy { settings.policy }
     /// The settings, maintenance windows and mutes, with the log time.
     package var cellFacts: CellFacts {

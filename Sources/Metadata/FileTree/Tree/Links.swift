@@ -60,9 +60,7 @@ extension FileTree {
             && context.rules.has(.futureTimes)
     }
     /// Whether inodes can be far ahead of the date, because it was set back (M23).
-    @inline(__always) var correctsDates: Bool {
-        context.rules.has(.correctedDates)
-    }
+    @inline(__always) var correctsDates: Bool { context.rules.has(.correctedDates) }
     /// Updates ctime. Clients order replies by ctime, so it strictly increases.
     mutating func noteChange(_ slot: Int) {
         let last = inodes[slot].changed
@@ -204,9 +202,7 @@ extension FileTree {
         let parent = try directorySlot(parent)
         guard let entry = find(name, in: parent) else { throw .notFound }
         guard inodes[known(entry)].kind != .directory else { throw .isDirectory }
-        DeletedFiles.keep(entry, in: parent, &self)
-        removeName(parent, entry)
-        dropLink(entry, from: parent, holders)
+        removeEntry(entry, from: parent, holders, keeps: true)
         return .done
     }
 
@@ -218,10 +214,16 @@ extension FileTree {
         let slot = known(entry)
         guard inodes[slot].kind == .directory else { throw .notDirectory }
         guard inodes[slot].size == 0 else { throw .notEmpty }
-        DeletedFiles.keep(entry, in: parent, &self)
-        removeName(parent, entry)
-        dropLink(entry, from: parent, [])
+        removeEntry(entry, from: parent, [], keeps: true)
         return .done
+    }
+
+    /// Removes a name and its link. With `keeps`, the name becomes a deleted file (V11).
+    mutating func removeEntry(_ old: Dentry, from parent: Int, _ holders: [SessionID], keeps: Bool)
+    {
+        if keeps { DeletedFiles.keep(old, in: parent, &self) }
+        removeName(parent, old)
+        dropLink(old, from: parent, holders)
     }
 
     /// The slot of the inode that a directory entry refers to.

@@ -46,11 +46,8 @@ extension FileTree {
         addLink(slot, parent, new.name, replacing: plan.replaced)
         if let replaced = plan.replaced { dropLink(replaced, from: parent, request.holders) }
         if let (directory, entry) = plan.staged {
-            if entry.inode != file.inode, !isExpendable(entry) {
-                DeletedFiles.keep(entry, in: directory, &self)
-            }
-            removeName(directory, entry)
-            dropLink(entry, from: directory, request.stagedHolders)
+            let keeps = entry.inode != file.inode && !isExpendable(entry)
+            removeEntry(entry, from: directory, request.stagedHolders, keeps: keeps)
         }
         return .opened(attributes(slot), layout(slot, first: 0, count: 0))
     }
@@ -159,11 +156,8 @@ extension FileTree {
         guard try holds(removal.condition, for: entry) else { return .unmet }
         let record = inodes[known(entry)]
         guard record.kind != .directory || record.size == 0 else { throw .notEmpty }
-        if removal.keepsDeleted || !isExpendable(entry) {
-            DeletedFiles.keep(entry, in: parent, &self)
-        }
-        removeName(parent, entry)
-        dropLink(entry, from: parent, removal.holders)
+        let keeps = removal.keepsDeleted || !isExpendable(entry)
+        removeEntry(entry, from: parent, removal.holders, keeps: keeps)
         return .done
     }
 

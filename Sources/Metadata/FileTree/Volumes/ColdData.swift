@@ -77,14 +77,14 @@ extension FileTree {
         calendar.logTime(of: context.time) + .seconds(Int64(volumes.storage(of: volume).coldAfter))
     }
 
-    package mutating func passColdBarrier(of id: VolumeID, at time: Timestamp, rules: Rules)
-        -> Outcome
-    {
-        beginChange(ChangeContext(time: time, rules: rules))
+    package mutating func passColdBarrier(of id: VolumeID, _ context: ChangeContext) -> Outcome {
+        beginChange(context)
         defer { endChange() }
         do throws(Refusal) {
             let old = try active(id).cold
-            guard old.remaining > 0, old.due <= calendar.logTime(of: time) else { return .done }
+            guard old.remaining > 0, old.due <= calendar.logTime(of: context.time) else {
+                return .done
+            }
             if let obstacle = obstacle(toBarrierOf: id) { throw obstacle }
             var new = old
             (new.last, new.previous) = (try nextBarrier(), max(old.previous, old.last))

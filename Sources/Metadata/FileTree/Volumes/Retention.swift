@@ -8,8 +8,9 @@ package import Base
 extension FileTree {
     /// Takes a due snapshot, and expires the oldest of its kind.
     package mutating func takeScheduledSnapshot(
-        of id: VolumeID, identity: UInt64, at time: Timestamp, rules: Rules
+        of id: VolumeID, identity: UInt64, _ context: ChangeContext
     ) -> Outcome {
+        let (time, rules) = (context.time, context.rules)
         var scheduled = volumes[id]
         // Under log format 3, a mirror follows its schedule between streams.
         if !rules.has(.retention), scheduled?.mirror?.incoming == 0 { scheduled?.mirror = nil }
@@ -22,7 +23,7 @@ extension FileTree {
                 missedPeriods(kind, of: volume, at: time) >= volume.schedule.kept[kind]
             else { return .refused(Refusal(.metadataLimit, 0)) }
         }
-        beginChange(ChangeContext(time: time, rules: rules))
+        beginChange(context)
         defer { endChange() }
         do throws(Refusal) {
             let name = VolumeSnapshot.name(of: kind, at: time)

@@ -295,13 +295,13 @@ extension FileTree {
 
     /// Does a bounded amount of each kind of background work.
     package mutating func maintain(
-        at time: Timestamp, rules: Rules, isShortOfSpace: Bool, scope: ExpiryScope,
+        _ scope: ExpiryScope, isShortOfSpace: Bool, _ context: ChangeContext,
         _ sessions: () -> SessionCensus
     ) {
-        beginChange(ChangeContext(time: time, rules: rules))
+        beginChange(context)
         defer { endChange() }
         Conversions.step(limit: Self.step.inodes, sessions, &self)
-        guard rules.has(.retention) else {
+        guard context.rules.has(.retention) else {
             return SerialMaintenance.step(
                 isShortOfSpace: isShortOfSpace, limit: Self.step.rows, &self)
         }

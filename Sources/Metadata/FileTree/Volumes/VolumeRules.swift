@@ -251,9 +251,7 @@ extension FileTree {
 
     /// The ended sessions whose leases wait only for the fence, and for no open end.
     package var fenceableLeaseHolders: [SessionID] {
-        guard leases.expiredCount > 0 else { return [] }
-        return leases.all.filter { $0.isExpired && !locks.awaitingFence.contains($0.session) }
-            .map { $0.session }
+        expiredLeases.map { $0.session }.filter { !locks.awaitingFence.contains($0) }
     }
     package mutating func freeLeases(of session: SessionID) {
         for lease in leases.leases(of: session) { leases.remove(lease, &volumes) }

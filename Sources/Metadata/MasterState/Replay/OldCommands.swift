@@ -12,6 +12,6 @@ extension MasterState {
     /// The context in which the masters complete the changes of a lost session. Logs before format
     /// 6 did so under the rules of format 0, which keep no content versions.
     var recoveryContext: ChangeContext {
-        ChangeContext(time: date, rules: rules.has(.safeDefaults) ? rules : Rules(format: 0))
+        rules.has(.safeDefaults) ? context : ChangeContext(time: date, rules: Rules(format: 0))
     }
 }

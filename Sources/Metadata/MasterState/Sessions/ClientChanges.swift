@@ -22,7 +22,7 @@ extension MasterState {
             if rules.has(.orphanOwners), tree.usesForeignOrphan(change, by: id) {
                 throw FileError.stale
             }
-            outcome = try perform(change, by: id, ChangeContext(time: date, rules: rules))
+            outcome = try perform(change, by: id, context)
         } catch {
             outcome = .failed(error)
         }
