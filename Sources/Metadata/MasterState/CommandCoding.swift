@@ -60,8 +60,7 @@ extension Command {
         case .recordRootOwner(let user, let group, let changed):
             writer.put(tag: 20, user, group, changed)
         case .postponeDeadlines(let jump): writer.put(tag: 21, jump)
-        case .record(let kind, let subject, let name):
-            writer.put(tag: 22, kind, subject, name)
+        case .record(let kind, let subject, let name): writer.put(tag: 22, kind, subject, name)
         case .skipMove(let plan, let set): writer.put(tag: 23, plan, set)
         case .reopenSet(let set): writer.put(tag: 24, set)
         case .extendPlan(let plan): writer.put(tag: 25, plan)

@@ -143,8 +143,7 @@ package struct MasterState: Sendable {
         for event in tree.takeEvents() {
             events.note(
                 event.kind, event.subject, event.name, remarks: event.remarks,
-                merges: event.kind == .deletedPurgedEarly
-            )
+                merges: event.kind == .deletedPurgedEarly)
         }
     }
 

@@ -166,8 +166,7 @@ package struct ChainInspector {
         work.isMoving =
             chain.indices.contains {
                 isMisplaced(chain[$0], isShared: $0 >= unshared.count, in: record.volume)
-            }
-            || isTopMisplaced && tree.isThawDue(file)
+            } || isTopMisplaced && tree.isThawDue(file)
         guard work.isMoving || tree.chunks.cuts[file] == nil else { return work }
         var sources = chain[...]
         if work.isMoving || chain.count >= Limits.flattenedDepth {

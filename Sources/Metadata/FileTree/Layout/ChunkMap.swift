@@ -176,9 +176,7 @@ package struct ChunkMap: Sendable {
 
     /// At most `limit` unconfirmed truncations, ordered by set, chunk and truncation number.
     /// `isWanted` is called once for each set that has any.
-    package func pendingCuts(
-        limit: Int, where isWanted: (SetID) -> Bool
-    ) -> [CutOrder] {
+    package func pendingCuts(limit: Int, where isWanted: (SetID) -> Bool) -> [CutOrder] {
         var found: [CutOrder] = []
         var next = cutOrders.makeIterator()
         while found.count < limit, let first = next.next() {
@@ -232,8 +230,7 @@ package struct ChunkMap: Sendable {
             }
             lastOrder += 1
             dropOrders.insert(
-                DropOrder(
-                    order: lastOrder, set: set, chunks: released[start..<end].map(\.chunk)))
+                DropOrder(order: lastOrder, set: set, chunks: released[start..<end].map(\.chunk)))
             dropsBySet.insert(SetDrop(set: set, order: lastOrder))
             noteChange(in: set)
             start = end
@@ -277,9 +274,7 @@ package struct ChunkMap: Sendable {
 
     /// At most `limit` unconfirmed deletions, ordered by set and order number. `isWanted` is called
     /// once for each set that has any.
-    package func pendingDrops(
-        limit: Int, where isWanted: (SetID) -> Bool
-    ) -> [DropOrder] {
+    package func pendingDrops(limit: Int, where isWanted: (SetID) -> Bool) -> [DropOrder] {
         var found: [DropOrder] = []
         var next = dropsBySet.makeIterator()
         while found.count < limit, let first = next.next() {
@@ -418,8 +413,7 @@ extension CutOrder: Keyed {
             return Key(set: set, chunk: none, truncation: 0)
         }
         package static func < (left: Key, right: Key) -> Bool {
-            (left.set, left.chunk, left.truncation)
-                < (right.set, right.chunk, right.truncation)
+            (left.set, left.chunk, left.truncation) < (right.set, right.chunk, right.truncation)
         }
     }
     package var key: Key { Key(set: set, chunk: chunk, truncation: truncation) }

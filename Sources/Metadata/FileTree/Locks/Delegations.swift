@@ -79,8 +79,7 @@ extension FileTree {
         switch change {
         case .extend, .unlock: false
         default:
-            !orphans.isEmpty
-                && touched(by: change).contains { isForeignOrphan($0, for: session) }
+            !orphans.isEmpty && touched(by: change).contains { isForeignOrphan($0, for: session) }
         }
     }
 

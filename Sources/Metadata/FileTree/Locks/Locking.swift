@@ -10,9 +10,7 @@ extension FileTree {
         locks.obstacle(to: request, of: session)
     }
 
-    mutating func lock(
-        _ request: FileLock, by session: SessionID
-    ) throws(FileError) -> Outcome {
+    mutating func lock(_ request: FileLock, by session: SessionID) throws(FileError) -> Outcome {
         if request.flavour.isAnnouncement { return try announce(request, by: session) }
         let slot = try lockableSlot(request, session)
         // Linux releases an flock before it requests the other mode.
@@ -47,9 +45,7 @@ extension FileTree {
     }
 
     /// Unlocking a range that is not locked, or a file that no longer exists, succeeds.
-    mutating func unlock(
-        _ ranges: [FileLock], by session: SessionID
-    ) throws(FileError) -> Outcome {
+    mutating func unlock(_ ranges: [FileLock], by session: SessionID) throws(FileError) -> Outcome {
         for range in ranges { try replaceLocks(range, by: session, isHeld: false) }
         closeEnds(in: ranges.lazy.filter { $0.flavour == .names }.map(\.inode), of: session)
         return .done

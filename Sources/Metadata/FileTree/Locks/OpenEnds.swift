@@ -16,9 +16,7 @@ package import Base
 extension FileTree {
     /// Whether a session may have unreported writes in a file. With `isLonger`, only writes beyond
     /// the recorded size count.
-    package func isEndOpen(
-        _ file: InodeID, by session: SessionID, isLonger: Bool = false
-    ) -> Bool {
+    package func isEndOpen(_ file: InodeID, by session: SessionID, isLonger: Bool = false) -> Bool {
         guard locks.openEndCount > 0, let held = locks.lock(like: .end(of: file), of: session)
         else {
             return false
@@ -56,8 +54,7 @@ extension FileTree {
     /// The recorded end of a file, or nil if the file cannot be longer than recorded.
     private func knownEnd(of file: InodeID) -> CutOrder? {
         guard let slot = inodes.find(file), inodes[slot].kind == .file else { return nil }
-        let (index, from) = inodes[slot].size.quotientAndRemainder(
-            dividingBy: UInt64(Limits.chunk))
+        let (index, from) = inodes[slot].size.quotientAndRemainder(dividingBy: UInt64(Limits.chunk))
         return chunks.chunk(UInt32(index), of: file, inodes[slot]).map {
             CutOrder(
                 set: $0.set, chunk: $0.chunk, truncation: inodes[slot].truncation,
@@ -99,8 +96,7 @@ extension FileTree {
         guard let known = knownEnd(of: file), known.chunk == end.chunk, known.set == end.set,
             known.truncation == end.truncation, end.from <= UInt32(Limits.chunk),
             let (session, _) = obstacle(to: .end(of: file), of: .none),
-            locks.awaitingFence.contains(session),
-            let slot = inodes.find(file)
+            locks.awaitingFence.contains(session), let slot = inodes.find(file)
         else { return }
         preserve(slot)
         setSize(slot, inodes[slot].size + UInt64(max(end.from, known.from) - known.from))

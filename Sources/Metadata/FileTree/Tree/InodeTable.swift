@@ -77,8 +77,7 @@ struct InodeTable: Sendable {
     /// Whether the inode number refers to a slot that is not in use.
     func isUnused(_ id: InodeID) -> Bool {
         if places != nil { return find(id) == nil }
-        return id.slot > 0 && id.slot < UInt64(records.count)
-            && records[Int(id.slot)].kind == nil
+        return id.slot > 0 && id.slot < UInt64(records.count) && records[Int(id.slot)].kind == nil
             && records[Int(id.slot)].generation == id.generation
     }
     /// Releases a reserved inode number that was not used. The number is never issued again.

@@ -56,8 +56,7 @@ extension FileTree {
     /// Whether a program has set the mtime into the future, so that the next change replaces it.
     /// A writer's fast clock advances the ctime as well.
     func isDatedAhead(_ slot: Int) -> Bool {
-        inodes[slot].modified > inodes[slot].changed
-            && context.rules.has(.futureTimes)
+        inodes[slot].modified > inodes[slot].changed && context.rules.has(.futureTimes)
     }
     /// Whether inodes can be far ahead of the date, because it was set back (M23).
     @inline(__always) var correctsDates: Bool { context.rules.has(.correctedDates) }
@@ -84,9 +83,7 @@ extension FileTree {
         }
     }
 
-    mutating func create(
-        _ creation: Creation, by session: SessionID
-    ) throws(FileError) -> Outcome {
+    mutating func create(_ creation: Creation, by session: SessionID) throws(FileError) -> Outcome {
         let parent = try directorySlot(creation.parent)
         let isNamed = !creation.name.isEmpty
         guard !isNamed || find(creation.name, in: parent) == nil else { throw .exists }
@@ -94,8 +91,7 @@ extension FileTree {
             guard isReserved(inode, by: session) else { throw .invalid }
         }
         let delegatesFile =
-            creation.isHeld && creation.kind == .file
-            && context.rules.has(.fileDelegations)
+            creation.isHeld && creation.kind == .file && context.rules.has(.fileDelegations)
         let hasRoom = creation.isHeld && locks.hasRoom(for: session)
         if creation.isHeld, !delegatesFile, creation.kind != .directory { throw .invalid }
         if creation.isHeld, !delegatesFile, !hasRoom { throw .noLocks }
@@ -133,9 +129,7 @@ extension FileTree {
         return .created(attributes(slot), layout(slot, first: 0, count: 1))
     }
 
-    private func newRecord(_ creation: Creation, mode: UInt16, in parent: Int)
-        -> InodeRecord
-    {
+    private func newRecord(_ creation: Creation, mode: UInt16, in parent: Int) -> InodeRecord {
         var record = InodeRecord(generation: 0, kind: creation.kind)
         record.mode = mode
         if creation.name.isEmpty { record.flags = .linkable } else { record.links = 1 }
@@ -206,9 +200,7 @@ extension FileTree {
         return .done
     }
 
-    mutating func removeDirectory(
-        _ parent: InodeID, _ name: [UInt8]
-    ) throws(FileError) -> Outcome {
+    mutating func removeDirectory(_ parent: InodeID, _ name: [UInt8]) throws(FileError) -> Outcome {
         let parent = try directorySlot(parent)
         guard let entry = find(name, in: parent) else { throw .notFound }
         let slot = known(entry)

@@ -54,8 +54,7 @@ extension FileTree {
     ) throws(FileError) -> DirectoryContent {
         let names = self.directory(try directorySlot(directory))
         var page = DirectoryContent(
-            names: [], atEnd: true, nextCookie: names.nextCookie,
-            extended: xattrs[directory])
+            names: [], atEnd: true, nextCookie: names.nextCookie, extended: xattrs[directory])
         var bytes = 0
         for entry in names.entries.elements(from: min(cookie, .max - 1) + 1) {
             let slot = known(entry)
@@ -67,8 +66,7 @@ extension FileTree {
                 layout: attributes.kind == .file ? layout(slot, first: 0, count: 1) : nil,
                 target: targets[entry.inode]?.target ?? [],
                 // A directory's attributes arrive with its own delegation.
-                extended: attributes.kind == .directory
-                    ? [] : xattrs[entry.inode])
+                extended: attributes.kind == .directory ? [] : xattrs[entry.inode])
             bytes += name.weight
             if !page.names.isEmpty, bytes > Limits.frameHead / 2 {
                 page.atEnd = false
@@ -140,9 +138,7 @@ extension FileTree {
         }
         return evicted
     }
-    private mutating func take(
-        _ attributes: Attributes, _ name: KnownName, in directory: InodeID
-    ) {
+    private mutating func take(_ attributes: Attributes, _ name: KnownName, in directory: InodeID) {
         let inode = attributes.inode
         if inodes.find(inode) == nil {
             var record = InodeRecord(generation: 0, kind: attributes.kind)

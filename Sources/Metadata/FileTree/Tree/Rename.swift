@@ -57,8 +57,7 @@ extension FileTree {
     /// directory, and the source and the target have no known common ancestor.
     package func mayClose(_ change: Change, by session: SessionID) -> Bool {
         guard case .rename(let parent, _, let newParent, _, _, _, _, _) = change,
-            parent != newParent,
-            named(by: change).contains(where: { home(of: $0) == $0 })
+            parent != newParent, named(by: change).contains(where: { home(of: $0) == $0 })
         else { return false }
         /// The known ancestors. Another client may move a directory that is not delegated.
         func trail(_ directory: InodeID) -> Set<InodeID> {
@@ -88,9 +87,7 @@ extension FileTree {
         if let replaced { dropLink(replaced, from: target, holders) }
     }
 
-    private mutating func exchange(
-        _ source: Int, _ entry: Dentry, _ target: Int, _ other: Dentry
-    ) {
+    private mutating func exchange(_ source: Int, _ entry: Dentry, _ target: Int, _ other: Dentry) {
         replaceName(source, entry, with: other.inode)
         replaceName(target, other, with: entry.inode)
         setParent(entry.inode, from: source, to: target)

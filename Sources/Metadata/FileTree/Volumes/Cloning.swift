@@ -101,9 +101,7 @@ extension FileTree {
                 else { throw .exists }
             } else {
                 guard target.kind == source.version.record.kind else { throw .invalid }
-                guard
-                    target.flags.isDisjoint(with: .settable)
-                        || !context.rules.has(.cloneFlags)
+                guard target.flags.isDisjoint(with: .settable) || !context.rules.has(.cloneFlags)
                 else { throw .notPermitted }
                 guard target.truncation < .max - UInt32(2 * items.count) else { throw .tooLarge }
             }

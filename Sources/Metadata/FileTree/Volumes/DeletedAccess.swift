@@ -36,8 +36,7 @@ package struct DeletedAccess {
             parent: row.place.parent)
         entry.origin = details.origin
         let isHeld = object.links == 0 && tree.orphans.holderCount(of: row.inode) > 0
-        entry.state =
-            row.isRestored ? .restored : isHeld ? .held : .kept
+        entry.state = row.isRestored ? .restored : isHeld ? .held : .kept
         if isUnrestricted { return entry }
         guard keyReaches(row) else { return nil }
         guard checksOrigin else { return entry }

@@ -278,8 +278,7 @@ extension DeletedFiles {
     }
 
     static func undelete(_ undeletion: Undeletion, by session: SessionID, _ tree: inout FileTree)
-        throws(FileError)
-        -> Outcome
+        throws(FileError) -> Outcome
     {
         let place = undeletion.place
         let parent = try tree.directorySlot(place.parent)

@@ -153,9 +153,7 @@ package struct MetadataLedger: Sendable {
     /// now at its limit. New inodes are left out, because allowances bound them.
     package static func delegation(
         exceedingLimitWith entry: JournalEntry, of session: SessionID, _ tree: FileTree
-    )
-        -> Delegation?
-    {
+    ) -> Delegation? {
         switch entry.change {
         case .link(_, let inode, _), .setExtendedAttribute(let inode, _, _, _):
             isAtLimit(inode, for: session, tree) ? tree.delegation(over: inode) : nil

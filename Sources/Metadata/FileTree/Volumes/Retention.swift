@@ -126,8 +126,7 @@ extension FileTree {
 
     /// Applies a mirror's schedule between streams. It spares the kinds that it does not name.
     mutating func expireMirror(_ id: VolumeID) {
-        guard context.rules.has(.retention), let volume = volumes[id],
-            let mirror = volume.mirror
+        guard context.rules.has(.retention), let volume = volumes[id], let mirror = volume.mirror
         else { return }
         volumes.update(id) { $0.supplement.isRetiring = PerPeriod(repeating: false) }
         guard mirror.incoming == 0, mirror.base != .none else { return }

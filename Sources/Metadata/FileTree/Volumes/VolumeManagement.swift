@@ -185,8 +185,7 @@ extension FileTree {
         case .claim(nil): volumes.claims.remove(session)
         case .claim(let claim?):
             let since = volumes.claims.entries[session]?.since ?? context.time
-            let entry = ClaimTable.Entry(
-                claim, of: session, in: volume(of: claim), since: since)
+            let entry = ClaimTable.Entry(claim, of: session, in: volume(of: claim), since: since)
             volumes.claims.insert(entry)
         case .keepSnapshot(let id, let name, let origin, let identity):
             snapshots.update(id) {
@@ -246,8 +245,7 @@ extension FileTree {
         guard new != old else { return }
         if new.goal != old.goal { try passGoalBarrier(of: id) }
         let hasGrace =
-            context.rules.has(.volumeNotes)
-            && new.keepDeletedSeconds != old.keepDeletedSeconds
+            context.rules.has(.volumeNotes) && new.keepDeletedSeconds != old.keepDeletedSeconds
         let retentions = (hasGrace ? volumes.covered(by: id) : []).map {
             ($0, volumes.keepDeletedSeconds(in: $0))
         }

@@ -142,8 +142,7 @@ extension FileTree {
     }
     /// What each enclosing quota would leave without those orphans.
     func rooms(
-        in volume: VolumeID, withoutOrphansSince time: Timestamp,
-        isOpen: ((InodeID) -> Bool)? = nil
+        in volume: VolumeID, withoutOrphansSince time: Timestamp, isOpen: ((InodeID) -> Bool)? = nil
     ) -> [DirectoryProbe.Room] {
         let limited = volumes.chain(volume).filter { $0.volume.settings.quota != .unlimited }
         guard let outermost = limited.last?.key else { return [] }

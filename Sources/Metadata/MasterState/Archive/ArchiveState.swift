@@ -81,8 +81,7 @@ package struct ArchiveState: Sendable {
         let start = chunks.last { $0.place.isLog && $0.place.first <= checkpoint.next.rawValue }
         return chunks.filter { chunk in
             guard chunk.place.isLog else { return chunk.place.checkpoint == checkpoint }
-            return chunk.place.first > checkpoint.rawValue
-                || chunk == start && through > checkpoint
+            return chunk.place.first > checkpoint.rawValue || chunk == start && through > checkpoint
         }
     }
 
@@ -149,8 +148,7 @@ package struct ArchiveState: Sendable {
     private func hasRoomForLog(rules: Rules) -> Bool {
         guard chunks.count >= Self.chunkLimit else { return true }
         let ofLog = chunks.count(where: \.place.isLog)
-        return rules.has(.largeCheckpoints)
-            && ofLog < chunks.count - ofLog + Self.chunkLimit
+        return rules.has(.largeCheckpoints) && ofLog < chunks.count - ofLog + Self.chunkLimit
     }
 
     private mutating func advance(by progress: ArchiveProgress) {

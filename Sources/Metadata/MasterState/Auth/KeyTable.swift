@@ -156,14 +156,11 @@ package struct KeyTable: Sendable {
 
     mutating func allow(
         _ key: ClientKey, at time: Timestamp, rules: Rules, _ events: inout EventLog
-    )
-        throws(Refusal)
-    {
+    ) throws(Refusal) {
         guard (1...ClientKey.nameLength).contains(key.name.utf8.count), key.id != 0,
             key.path.utf8.count <= ClientKey.pathLength, key.user == .none,
             key.sealed.count <= ClientKey.sealedLength,
-            !key.managesVolumes
-                || rules.has(.volumeKeys) && !key.isReadOnly && !key.isToken,
+            !key.managesVolumes || rules.has(.volumeKeys) && !key.isReadOnly && !key.isToken,
             key.owner == nil || rules.has(.keyOwners) && !key.isToken,
             key.owner?.umask ?? 0 <= 0o777, !key.hasEnded(at: time)
         else { throw Refusal(.badSetting, 0) }

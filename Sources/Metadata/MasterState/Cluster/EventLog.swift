@@ -46,8 +46,7 @@ package struct EventLog: Sendable {
         let name = String(
             decoding: isLong ? bytes.prefix(CellEvent.nameLength - 3) : bytes[...], as: UTF8.self)
         let known = all.indices.suffix(mergeDistance).last { index in
-            all[index].kind == kind && all[index].subject == subject
-                && all[index].name == name
+            all[index].kind == kind && all[index].subject == subject && all[index].name == name
                 && (.zero..<mergeInterval).contains(time - all[index].time)
         }
         if merges, let known, !isAudit || all[(known + 1)...].allSatisfy(all[known].mayPass) {

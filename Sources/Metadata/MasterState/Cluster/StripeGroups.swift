@@ -90,8 +90,7 @@ extension MasterState {
         let columns = targets.map { target in
             target.map { cluster.createColumn(on: $0, for: kind.medium) } ?? rest.removeFirst()
         }
-        tree.addGroup(
-            StripeGroup(cluster.takeSetID(), kind, columns: columns), replacing: id)
+        tree.addGroup(StripeGroup(cluster.takeSetID(), kind, columns: columns), replacing: id)
         for column in old?.columns ?? [] where !kept.contains(column) {
             guard let disk = cluster.set(column)?.configuration.primary else { continue }
             cluster.note(.shardsRebuilding, on: disk, &events)

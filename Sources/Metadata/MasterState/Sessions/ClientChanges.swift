@@ -10,8 +10,7 @@ private let orphansPerReply = 65_536
 extension MasterState {
     /// Executes a numbered change once, and caches its outcome until the client has it (M12).
     mutating func applyOnce(
-        _ id: SessionID, _ number: RequestNumber, _ firstIncomplete: RequestNumber,
-        _ change: Change
+        _ id: SessionID, _ number: RequestNumber, _ firstIncomplete: RequestNumber, _ change: Change
     ) -> Outcome {
         if let known = sessions.admit(id, number, firstIncomplete) { return known }
         let outcome: Outcome
@@ -38,9 +37,7 @@ extension MasterState {
             change = .volume(try deletedFiles(in: scope, for: session).permitted(inner))
         }
         var key = keys.key(of: session)
-        if case .volume(.acquire(let id, _, _)) = change,
-            rules.has(.concurrentConversions)
-        {
+        if case .volume(.acquire(let id, _, _)) = change, rules.has(.concurrentConversions) {
             // This precedes the key's check, because a key no longer reaches a removed volume.
             if tree.conversions.isOutdated(label: id, of: session, tree) { throw .notFound }
             key = key.map { tree.key($0, forLeaseOf: id) }
@@ -84,8 +81,7 @@ extension MasterState {
             guard accepted.count == missing.count || context.isReplay else { return .retry }
             for offset in accepted { cluster.addChunk(to: sets[offset]) }
             return try tree.allocate(inode, first, sets, at: accepted)
-        case .volume(.overlay(let inode, let index, let set))
-        where rules.has(.overlays):
+        case .volume(.overlay(let inode, let index, let set)) where rules.has(.overlays):
             // If the set cannot take the chunk, the file is only thawed.
             _ = try perform(.allocate(inode, first: index, sets: [set]), by: session, context)
         case .lock(let lock, _) where lock.flavour == .placement:
