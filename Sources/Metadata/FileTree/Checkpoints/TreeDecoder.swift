@@ -68,7 +68,7 @@ package struct TreeDecoder: Sendable {
             guard tree.delegations.isEnabled == nil else { throw Self.wrong("settings") }
             tree.enableDelegations(try reader.readBool())
         default:
-            guard try tree.read(item, &reader) else {
+            guard try VolumeItemDecoder.read(item, &reader, &tree) else {
                 throw Self.wrong("item of volumes", UInt64(item.rawValue))
             }
         }
@@ -106,7 +106,9 @@ package struct TreeDecoder: Sendable {
                 }
             }
         }
-        guard tree.finishVolumes() else { throw Self.wrong("references to frozen chunks") }
+        guard VolumeItemDecoder.finish(&tree) else {
+            throw Self.wrong("references to frozen chunks")
+        }
         for chunk in tree.layers.frozen where chunk.stripe == .none {
             chunks[chunk.set, default: 0] += 1
         }

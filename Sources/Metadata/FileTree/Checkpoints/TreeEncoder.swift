@@ -90,43 +90,43 @@ package struct TreeEncoder: Sendable {
 }
 
 // The digest interleaves these parts with those of the master state, in a fixed order.
-extension FileTree {
-    package var firstFreeSlot: UInt64 { inodes.firstFree }
+extension TreeEncoder {
+    package var firstFreeSlot: UInt64 { tree.inodes.firstFree }
 
     package func addFiles(to sum: inout DigestSum) {
-        for slot in 1...inodes.lastSlot { addInode(slot, to: &sum) }
-        for target in targets { sum.add { $0.writeBytes(target.target) } }
-        for place in chunks.places { sum.add(place.encode) }
+        for slot in 1...tree.inodes.lastSlot { addInode(slot, to: &sum) }
+        for target in tree.targets { sum.add { $0.writeBytes(target.target) } }
+        for place in tree.chunks.places { sum.add(place.encode) }
     }
 
     package func addLocks(to sum: inout DigestSum) {
-        for holding in orphans.holdings { sum.add(holding.encode) }
-        for held in locks.locks { sum.add(held.encode) }
-        for holding in delegations.reserved { sum.add(holding.encode) }
-        if let isEnabled = delegations.isEnabled { sum.add { $0.write(isEnabled) } }
+        for holding in tree.orphans.holdings { sum.add(holding.encode) }
+        for held in tree.locks.locks { sum.add(held.encode) }
+        for holding in tree.delegations.reserved { sum.add(holding.encode) }
+        if let isEnabled = tree.delegations.isEnabled { sum.add { $0.write(isEnabled) } }
     }
 
     package func addPendingOrders(to sum: inout DigestSum) {
-        for released in chunks.released { sum.add(released.encode) }
-        for drop in chunks.dropOrders { sum.add(drop.encode) }
-        for cut in chunks.cutOrders { sum.add(cut.encode) }
+        for released in tree.chunks.released { sum.add(released.encode) }
+        for drop in tree.chunks.dropOrders { sum.add(drop.encode) }
+        for cut in tree.chunks.cutOrders { sum.add(cut.encode) }
     }
 
     package func addVolumes(to sum: inout DigestSum) {
         var (encoder, writer) = (VolumeItemEncoder(), MetadataWriter(from: .volumeCounters))
         var hasMore: Bool { writer.stage.map { $0 <= .linkConflict } ?? false }
-        while hasVolumes, hasMore {
-            encoder.encodeNext(of: self, into: &writer)
+        while tree.hasVolumes, hasMore {
+            encoder.encodeNext(of: tree, into: &writer)
             if writer.stage == .archive { writer.leave(.discardedSet) }
             if writer.count >= 4 << 10 || !hasMore {
                 let items = writer.takeBlock(writer.count)
                 sum.add { $0.append(items) }
             }
         }
-        for notes in volumes.notes { sum.add(notes.encode) }
+        for notes in tree.volumes.notes { sum.add(notes.encode) }
         writer = MetadataWriter(from: .volumeStorage)
         while let stage = writer.stage, stage <= .encoding {
-            encoder.encodeNext(of: self, into: &writer)
+            encoder.encodeNext(of: tree, into: &writer)
             guard writer.count > 0 else { continue }
             let item = writer.takeBlock(writer.count)
             sum.add { $0.append(item) }
@@ -134,7 +134,7 @@ extension FileTree {
     }
 
     private func addInode(_ slot: Int, to sum: inout DigestSum) {
-        let record = inodes[slot]
+        let record = tree.inodes[slot]
         let isDirectory = record.kind == .directory
         sum.add { writer in
             writer.write(record.generation)
@@ -151,7 +151,7 @@ extension FileTree {
         }
         guard record.kind != nil else { return }
         if isDirectory {
-            let directory = directory(slot)
+            let directory = tree.directory(slot)
             sum.add {
                 $0.write(directory.nextCookie)
                 $0.write(UInt64(directory.entries.count))
@@ -164,16 +164,15 @@ extension FileTree {
                 }
             }
         }
-        let inode = inodes.id(slot)
-        for item in xattrs[inode] {
+        let inode = tree.inodes.id(slot)
+        for item in tree.xattrs[inode] {
             sum.add {
                 $0.writeBytes(item.name)
                 $0.writeBytes(item.value)
             }
         }
-        if let list = chunks.cuts[inode] {
+        if let list = tree.chunks.cuts[inode] {
             sum.add { $0.writeList(list.cuts) { $1.encode(into: &$0) } }
         }
     }
-
 }

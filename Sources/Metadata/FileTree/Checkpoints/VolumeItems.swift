@@ -69,59 +69,63 @@ struct VolumeItemEncoder: Sendable {
     }
 }
 
-extension FileTree {
-    /// Reads one item of volumes. Returns false if it is invalid.
-    mutating func read(_ item: MetadataItem, _ reader: inout ByteReader) throws(DecodeError) -> Bool
+/// Adds the items of volumes to the tree that a `TreeDecoder` builds.
+enum VolumeItemDecoder {
+    /// Reads one item. Returns false if it is invalid.
+    static func read(_ item: MetadataItem, _ reader: inout ByteReader, _ tree: inout FileTree)
+        throws(DecodeError) -> Bool
     {
-        guard hasVolumes == (item != .volumeCounters) else { return false }
-        let counters = volumes.counters
+        guard tree.hasVolumes == (item != .volumeCounters) else { return false }
+        let counters = tree.volumes.counters
         switch item {
         case .volumeCounters:
-            volumes.counters = try reader.get()
-            return hasVolumes && volumes.counters.deleted < 1 << 62
+            tree.volumes.counters = try reader.get()
+            return tree.hasVolumes && tree.volumes.counters.deleted < 1 << 62
         case .volume:
             let volume: Volume = try reader.get()
-            guard volume.id > volumes.entries.last?.key ?? .none, volume.id <= counters.volume,
+            guard volume.id > tree.volumes.entries.last?.key ?? .none, volume.id <= counters.volume,
                 volume.barrier.rawValue < .max,
                 VolumeChange.configure(volume.id, volume.settings).fault == nil
             else { return false }
-            volumes.insert(volume)
+            tree.volumes.insert(volume)
             // A chain of parents must end. A later volume may be the parent.
-            return volumes.chain(volume.id).prefix(volumes.entries.count + 1).count { _ in true }
-                <= volumes.entries.count
+            return tree.volumes.chain(volume.id).prefix(tree.volumes.entries.count + 1).count { _ in
+                true
+            }
+                <= tree.volumes.entries.count
         case .label:
             let slot = try reader.read(UInt64.self)
-            guard slot > 0, slot <= inodes.lastSlot else { return false }
-            self[Int(slot)].volume = try reader.get()
-            history[Int(slot)] = Stamps(inode: try reader.get(), content: try reader.get())
-        case .lease: leases.put(try reader.get(), &volumes)
+            guard slot > 0, slot <= tree.inodes.lastSlot else { return false }
+            tree[Int(slot)].volume = try reader.get()
+            tree.history[Int(slot)] = Stamps(inode: try reader.get(), content: try reader.get())
+        case .lease: tree.leases.put(try reader.get(), &tree.volumes)
         case .conversion, .pendingDirectory, .concurrentConversion, .conversionVisit, .linkConflict:
-            return try conversions.read(item, &reader, volumes)
+            return try tree.conversions.read(item, &reader, tree.volumes)
         case .volumeSnapshot:
             let entry: SnapshotTable.Entry = try reader.get()
-            return entry.key <= counters.barrier && snapshots.append(entry)
-        case .inodeRow, .nameRow, .contentRow: return try readRow(item, &reader)
-        case .frozenChunk: return layers.restore(try FrozenChunk(from: &reader))
-        case .reference: return layers.add(try reader.get())
+            return entry.key <= counters.barrier && tree.snapshots.append(entry)
+        case .inodeRow, .nameRow, .contentRow: return try readRow(item, &reader, &tree)
+        case .frozenChunk: return tree.layers.restore(try FrozenChunk(from: &reader))
+        case .reference: return tree.layers.add(try reader.get())
         case .deletedName:
             let row: DeletedRow = try reader.get()
-            let kind = inodes.find(row.inode).flatMap { inodes[$0].kind }
-            return deleted.restore(row, kind: kind) && row.key.number <= counters.deleted
+            let kind = tree.inodes.find(row.inode).flatMap { tree.inodes[$0].kind }
+            return tree.deleted.restore(row, kind: kind) && row.key.number <= counters.deleted
         case .volumeSupplement:
             let (id, supplement): (VolumeID, Volume.Supplement) = try (reader.get(), reader.get())
-            volumes.update(id) { $0.supplement = supplement }
-            return volumes[id]?.schedule.isWithinLimit == true
+            tree.volumes.update(id) { $0.supplement = supplement }
+            return tree.volumes[id]?.schedule.isWithinLimit == true
         case .snapshotOrigin:
             let id: BarrierNumber = try reader.get()
             let origin: VolumeSnapshot.Origin = try reader.get()
-            snapshots.update(id) { $0.supplement = origin }
-            return snapshots.entries.contains(id) && origin.isValid
+            tree.snapshots.update(id) { $0.supplement = origin }
+            return tree.snapshots.entries.contains(id) && origin.isValid
         case .volumeNotes:
             let notes: VolumeNotes = try reader.get()
-            return volumes[notes.key] != nil && volumes.notes.append(notes)
-        case .claim: volumes.claims.insert(try reader.get())
+            return tree.volumes[notes.key] != nil && tree.volumes.notes.append(notes)
+        case .claim: tree.volumes.claims.insert(try reader.get())
         case .volumeStorage, .codingSettings, .layerStamp, .stripeGroup, .stripe, .encoding:
-            return try readStorage(item, &reader)
+            return try readStorage(item, &reader, &tree)
         case .head, .inode, .directory, .name, .target, .attributes, .place, .cuts, .session,
             .reply, .holding, .server, .disk, .set, .operations, .released, .drop, .load,
             .loadedSet, .lock, .reservation, .settings, .facts, .event, .key, .restrictedSession,
@@ -132,58 +136,67 @@ extension FileTree {
         return true
     }
 
-    private mutating func readStorage(_ item: MetadataItem, _ reader: inout ByteReader)
+    private static func readStorage(
+        _ item: MetadataItem, _ reader: inout ByteReader, _ tree: inout FileTree
+    )
         throws(DecodeError) -> Bool
     {
-        guard item == .volumeStorage || hasCodes == (item != .codingSettings) else { return false }
+        guard item == .volumeStorage || tree.hasCodes == (item != .codingSettings) else {
+            return false
+        }
         switch item {
         case .volumeStorage:
             let (id, options): (VolumeID, StorageOptions) = try (reader.get(), reader.get())
             let cold: ColdBarriers = try reader.get()
-            volumes.update(id) { ($0.storage, $0.cold) = (options, cold) }
-            return volumes[id] != nil && options.isValid
-        case .codingSettings: layers.stripes.settings = try StripeTable.Settings(from: &reader)
+            tree.volumes.update(id) { ($0.storage, $0.cold) = (options, cold) }
+            return tree.volumes[id] != nil && options.isValid
+        case .codingSettings: tree.layers.stripes.settings = try StripeTable.Settings(from: &reader)
         case .layerStamp:
             let id: ChunkID = try reader.get()
-            return layers.restore(try reader.get(), of: id)
+            return tree.layers.restore(try reader.get(), of: id)
         case .stripeGroup:
             let group: StripeGroup = try reader.get()
-            guard group.key > stripes.groups.last?.key ?? .none else { return false }
-            layers.stripes.add(group)
-        case .stripe: return layers.restore(try StripeEntry(from: &reader))
+            guard group.key > tree.stripes.groups.last?.key ?? .none else { return false }
+            tree.layers.stripes.add(group)
+        case .stripe: return tree.layers.restore(try StripeEntry(from: &reader))
         default:
             let encoding: OpenEncoding = try reader.get()
-            guard layers.frozen.contains(encoding.key), !stripes.encodings.contains(encoding.key)
+            guard tree.layers.frozen.contains(encoding.key),
+                !tree.stripes.encodings.contains(encoding.key)
             else { return false }
-            layers.stripes.add(encoding)
+            tree.layers.stripes.add(encoding)
         }
         return true
     }
 
-    private mutating func readRow(_ item: MetadataItem, _ reader: inout ByteReader)
+    private static func readRow(
+        _ item: MetadataItem, _ reader: inout ByteReader, _ tree: inout FileTree
+    )
         throws(DecodeError) -> Bool
     {
         var peek = reader
         let head: RowHead = try peek.get()
-        guard history.head(head.key) == nil, snapshots.entries.contains(head.owner),
+        guard tree.history.head(head.key) == nil, tree.snapshots.entries.contains(head.owner),
             head.key.through != FileReference.live
         else { return false }
         switch item {
-        case .inodeRow: history.insert(try reader.get() as InodeRow)
-        case .nameRow: history.insert(try reader.get() as NameRow)
-        default: history.insert(content: try reader.get())
+        case .inodeRow: tree.history.insert(try reader.get() as InodeRow)
+        case .nameRow: tree.history.insert(try reader.get() as NameRow)
+        default: tree.history.insert(content: try reader.get())
         }
-        return history.head(head.key) != nil
+        return tree.history.head(head.key) != nil
     }
 
     /// Recomputes the hidden inodes, the surcharges and the reference counts of frozen chunks.
-    mutating func finishVolumes() -> Bool {
-        guard hasVolumes else { return true }
-        for slot in 1...inodes.lastSlot where inodes[slot].kind != nil {
-            let inode = inodes.id(slot)
-            if inodes[slot].links == 0 { self[slot].isHidden = orphans.holderCount(of: inode) == 0 }
-            recount(inode)
+    static func finish(_ tree: inout FileTree) -> Bool {
+        guard tree.hasVolumes else { return true }
+        for slot in 1...tree.inodes.lastSlot where tree.inodes[slot].kind != nil {
+            let inode = tree.inodes.id(slot)
+            if tree.inodes[slot].links == 0 {
+                tree[slot].isHidden = tree.orphans.holderCount(of: inode) == 0
+            }
+            tree.recount(inode)
         }
-        return layers.finishRestore()
+        return tree.layers.finishRestore()
     }
 }

@@ -7,17 +7,18 @@ import FileTree
 extension MasterState {
     /// Reads the whole state. The order and the boundaries of the pieces are part of the format.
     package func digest() -> Digest {
+        let files = TreeEncoder(tree)
         var sum = DigestSum()
         sum.add {
             encodePosition(into: &$0)
-            $0.write(tree.firstFreeSlot)
+            $0.write(files.firstFreeSlot)
         }
-        tree.addFiles(to: &sum)
+        files.addFiles(to: &sum)
         for session in sessions.records {
             sum.add(session.encode)
             for reply in session.replies { sum.add(reply.encode) }
         }
-        tree.addLocks(to: &sum)
+        files.addLocks(to: &sum)
         if settings.facts != CellFacts() { sum.add(settings.facts.encode) }
         for event in events.all { sum.add(event.encode) }
         for key in keys.keys { sum.add(key.encode) }
@@ -34,11 +35,11 @@ extension MasterState {
             $0.write(scrubs.lastRun)
             sessions.encodeFences(into: &$0)
         }
-        tree.addPendingOrders(to: &sum)
+        files.addPendingOrders(to: &sum)
         if let load = restore.load { sum.add(load.encode) }
         for set in restore.loadedSets { sum.add(set.encode) }
         if let threshold = rebalancer.threshold { sum.add { $0.write(threshold) } }
-        tree.addVolumes(to: &sum)
+        files.addVolumes(to: &sum)
         if archive.isEnabled { sum.add(archive.encode) }
         for chunk in archive.furtherChunks { sum.add(chunk.encode) }
         for pin in archive.pins { sum.add(pin.encode) }

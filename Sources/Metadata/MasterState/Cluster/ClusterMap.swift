@@ -27,7 +27,6 @@ package struct ClusterMap: Sendable {
 
     // MARK: Queries
 
-    package var serverCount: Int { servers.count }
     package var diskCount: Int { disks.count }
     package var setCount: Int { setTable.count }
     package var losses: Int { setTable.losses }
