@@ -91,9 +91,7 @@ package struct TreeDecoder: Sendable {
             case .directory:
                 guard UInt64(tree.directory(slot).entries.count) == record.size,
                     slot == 1 || names[slot] == 1
-                else {
-                    throw Self.wrong("names of a directory", record.size)
-                }
+                else { throw Self.wrong("names of a directory", record.size) }
             default:
                 guard names[slot] == record.links else {
                     throw Self.wrong("links of an inode", UInt64(record.links))

@@ -89,10 +89,8 @@ enum VolumeItemDecoder {
             else { return false }
             tree.volumes.insert(volume)
             // A chain of parents must end. A later volume may be the parent.
-            return tree.volumes.chain(volume.id).prefix(tree.volumes.entries.count + 1).count { _ in
-                true
-            }
-                <= tree.volumes.entries.count
+            let longest = tree.volumes.entries.count
+            return tree.volumes.chain(volume.id).prefix(longest + 1).count { _ in true } <= longest
         case .label:
             let slot = try reader.read(UInt64.self)
             guard slot > 0, slot <= tree.inodes.lastSlot else { return false }
@@ -138,9 +136,7 @@ enum VolumeItemDecoder {
 
     private static func readStorage(
         _ item: MetadataItem, _ reader: inout ByteReader, _ tree: inout FileTree
-    )
-        throws(DecodeError) -> Bool
-    {
+    ) throws(DecodeError) -> Bool {
         guard item == .volumeStorage || tree.hasCodes == (item != .codingSettings) else {
             return false
         }
@@ -171,9 +167,7 @@ enum VolumeItemDecoder {
 
     private static func readRow(
         _ item: MetadataItem, _ reader: inout ByteReader, _ tree: inout FileTree
-    )
-        throws(DecodeError) -> Bool
-    {
+    ) throws(DecodeError) -> Bool {
         var peek = reader
         let head: RowHead = try peek.get()
         guard tree.history.head(head.key) == nil, tree.snapshots.entries.contains(head.owner),

@@ -30,9 +30,7 @@ extension FileTree {
 
     /// Discards the data that lost writes may have left beyond the end of the file (K21).
     private mutating func trimTail(_ inode: InodeID) throws(FileError) -> Outcome {
-        guard context.rules.has(.sharedWriters), !context.isReplay else {
-            throw .tooLarge
-        }
+        guard context.rules.has(.sharedWriters), !context.isReplay else { throw .tooLarge }
         let slot = try fileSlot(inode)
         guard try discardContent(slot, from: inodes[slot].size) else { return .retry }
         return .opened(attributes(slot), headLayout(slot))

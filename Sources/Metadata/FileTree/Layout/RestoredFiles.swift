@@ -59,7 +59,7 @@ extension FileTree {
 
     /// Sets the lowest generation and truncation number of new inodes after `count` restores.
     package mutating func setRestoreCount(_ count: UInt32) {
-        inodes.setLeastGeneration(count * Limits.loadedGenerations)
+        inodes.leastGeneration = count * Limits.loadedGenerations
         firstTruncation = count * Limits.loadedTruncations
     }
 

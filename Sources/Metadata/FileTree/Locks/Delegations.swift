@@ -20,7 +20,7 @@ package struct Delegation: Hashable, Sendable {
 /// A delegation itself is a `.names` entry of the `LockTable`.
 package struct Delegations: Sendable {
     /// Set by an operator or when the cell is created; nil until then.
-    package private(set) var isEnabled: Bool?
+    package fileprivate(set) var isEnabled: Bool?
     private(set) var reserved = OrderedTable<Holding>()
 
     /// The number of reserved inodes, and the first of them. For partial trees.
@@ -28,8 +28,6 @@ package struct Delegations: Sendable {
         (reserved.count, reserved.makeIterator().first { _ in true }?.inode)
     }
     func reservations(of session: SessionID) -> [InodeID] { reserved.inodes(of: session) }
-
-    mutating func setEnabled(_ isEnabled: Bool) { self.isEnabled = isEnabled }
 
     mutating func reserve(_ inodes: [InodeID], for session: SessionID) {
         for inode in inodes { reserved.insert(Holding(session: session, inode: inode)) }
@@ -42,7 +40,7 @@ package struct Delegations: Sendable {
 }
 
 extension FileTree {
-    package mutating func enableDelegations(_ isEnabled: Bool) { delegations.setEnabled(isEnabled) }
+    package mutating func enableDelegations(_ isEnabled: Bool) { delegations.isEnabled = isEnabled }
 
     /// The directory whose delegation covers an inode. For a directory that is the directory
     /// itself; for another inode, the directory that contains all of its links.
@@ -198,5 +196,4 @@ extension FileTree {
         if case .releaseOrphans = change { return true }
         return touched(by: change).allSatisfy { isHeld($0, by: session) }
     }
-
 }

@@ -18,9 +18,7 @@ extension FileTree {
     /// the recorded size count.
     package func isEndOpen(_ file: InodeID, by session: SessionID, isLonger: Bool = false) -> Bool {
         guard locks.openEndCount > 0, let held = locks.lock(like: .end(of: file), of: session)
-        else {
-            return false
-        }
+        else { return false }
         return held.isExclusive || !isLonger
     }
 
@@ -32,9 +30,7 @@ extension FileTree {
     /// Records that the masters know the size of the file.
     mutating func closeEnd(of file: InodeID) {
         guard locks.openEndCount > 0, let (session, lock) = obstacle(to: .end(of: file), of: .none)
-        else {
-            return
-        }
+        else { return }
         locks.remove(HeldLock(session: session, lock: lock))
     }
 

@@ -14,7 +14,7 @@ struct InodeTable: Sendable {
     /// The slot for the next inode; 0 if the table must grow.
     private(set) var firstFree: UInt64 = 0
     /// The lowest generation of a new inode. Lower ones may have been issued after a dump.
-    private(set) var leastGeneration: UInt32 = 0
+    var leastGeneration: UInt32 = 0
     /// The number of inodes in use.
     private(set) var count: UInt64 = 0
     /// False if no inode has ever had a flag that users can set, which skips the checks.
@@ -30,8 +30,6 @@ struct InodeTable: Sendable {
         if isPartial { places = [:] }
     }
     var isPartial: Bool { places != nil }
-
-    mutating func setLeastGeneration(_ generation: UInt32) { leastGeneration = generation }
 
     /// The highest slot that was ever used.
     var lastSlot: Int { records.count - 1 }
@@ -69,7 +67,7 @@ struct InodeTable: Sendable {
         count += 1
         return id.map { place($0) } ?? takeSlot()
     }
-    /// Reserves an inode number for a later `add` or `cancelReservation`.
+    /// Reserves an inode number for a later `addRecord` or `cancelReservation`.
     mutating func reserve() -> InodeID {
         let slot = takeSlot()
         return id(slot)

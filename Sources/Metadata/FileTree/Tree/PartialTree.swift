@@ -219,5 +219,4 @@ extension FileTree {
         self[slot].size = 0
         removeInode(directory)
     }
-
 }

@@ -86,5 +86,4 @@ extension FileTree {
         case .rewrite(let id, _, _): id
         }
     }
-
 }

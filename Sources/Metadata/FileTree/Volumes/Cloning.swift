@@ -11,7 +11,6 @@ extension FileTree {
         var version: InodeVersion
     }
 
-    private func source(of item: CloneItem) throws(FileError) -> Source { try source(item.source) }
     func source(_ inode: InodeID) throws(FileError) -> Source {
         guard inode.isHistorical,
             case .object(let view, let version) = try HistoricalInode(inode, in: self)
@@ -70,7 +69,7 @@ extension FileTree {
     func usage(cloning items: [CloneItem]) -> VolumeUsage {
         items.reduce(.zero) { sum, item in
             guard item.action != .copyAttributes,
-                let new = try? source(of: item).version.record.usage
+                let new = try? source(item.source).version.record.usage
             else { return sum }
             let old = item.action == .create ? nil : inodes.find(item.target)
             return sum + (new - (old.map { inodes[$0].usage } ?? .zero))
@@ -80,7 +79,7 @@ extension FileTree {
     /// The metadata of the extended attributes and link targets of the new inodes.
     func extraBytes(cloning items: [CloneItem]) -> UInt64 {
         items.reduce(0) { sum, item in
-            guard item.action == .create, let old = try? source(of: item).version else {
+            guard item.action == .create, let old = try? source(item.source).version else {
                 return sum
             }
             return sum + VolumeMetadata.Cost.of(old.extended) + UInt64(old.target.count)
@@ -90,7 +89,7 @@ extension FileTree {
     private func sources(of items: [CloneItem]) throws(FileError) -> [Source] {
         var names: Set<NamePlace> = []
         return try items.map { (item) throws(FileError) in
-            let (source, slot) = (try source(of: item), try slot(item.target))
+            let (source, slot) = (try source(item.source), try slot(item.target))
             let target = inodes[slot]
             guard target.volume == volume(of: items[0].target) else { throw .crossDevice }
             if item.action == .create {

@@ -55,9 +55,7 @@ extension DeletedRow {
         case .journal(let name):
             guard let database = tree.child(place.parent, name),
                 (try? tree.fileSlot(database)) != nil
-            else {
-                return false
-            }
+            else { return false }
             guard let remover, !remover.isCreator else { return true }
             // The last user of a database removes the journal that another process has created.
             return tree.locks.heldLocks(of: database).contains {

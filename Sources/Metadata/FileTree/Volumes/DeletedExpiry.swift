@@ -32,9 +32,7 @@ extension DeletedFiles {
     private func excessRow(in volume: VolumeID, over limit: VolumeUsage) -> DeletedKey? {
         let excess = weight(in: volume) - limit
         guard excess != .zero else { return nil }
-        if excess.bytes > 0 {
-            return order.next(for: .bytes, in: volume, excess: excess.bytes)
-        }
+        if excess.bytes > 0 { return order.next(for: .bytes, in: volume, excess: excess.bytes) }
         guard let key = order.next(for: .names, in: volume, excess: excess.files) else {
             return nil
         }
@@ -93,9 +91,7 @@ extension DeletedFiles {
         let excess = scope.isShortOfMemory ? Int.max : count - Limits.deletedNames
         // Every volume keeps its share of the table, whatever the others do.
         let share = UInt64(Limits.deletedNames / Limits.volumes)
-        guard excess > 0, let first = firstRow(for: .names, above: share) else {
-            return nil
-        }
+        guard excess > 0, let first = firstRow(for: .names, above: share) else { return nil }
         let rows = Int(weight(in: first.volume).files - share)
         return Relief(shortage: .names, first: first, rows: min(excess, rows))
     }

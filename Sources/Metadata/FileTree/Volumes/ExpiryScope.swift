@@ -20,7 +20,6 @@ package struct ExpiryScope: Hashable, Listed {
 }
 
 extension FileTree {
-
     /// The next volumes in ascending order. Rows of deleted files can outlive their volume's
     /// record, so their labels are included.
     package func volumeIDs(after last: VolumeID, limit: Int) -> [VolumeID] {
