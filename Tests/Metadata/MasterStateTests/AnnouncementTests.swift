@@ -62,6 +62,31 @@ import Testing
         cell.expectEqualTwins()
     }
 
+    @Test(
+        "The recovery of a synced write raises the version (K43) and the ctime (M23)",
+        arguments: [false, true])
+    mutating func recoveredWrite(isLonger: Bool) throws {
+        cell.now = cell.now + .seconds(86_400)
+        cell.succeeds(.renewSession)
+        let file = cell.create("file", in: try cell.held("own").inode, set: cell.sets[0])
+        cell.extend(file, to: 100)
+        let open = JournalEntry(time: cell.now, change: .lock(.end(of: file, isLonger: isLonger)))
+        #expect(cell.change(.journal([open])) == .done)
+        let before = try #require(cell.attributes(file))
+        let version = cell.metadata.tree.contentVersion(of: file)
+
+        cell.expect(.done, .correctDate(.zero + .seconds(60)))
+        loseWriter()
+        // The client has only overwritten the file, so its set finds the recorded size.
+        let ends = cell.metadata.owedEnds(through: .max, limit: 8) { _ in true }
+        #expect(ends.count == (isLonger ? 1 : 0))
+        cell.expect(.done, .confirmEnds(ends))
+        fence()
+        let after = try #require(cell.attributes(file))
+        #expect(cell.metadata.date < before.changed && after.changed > before.changed)
+        #expect(after.size == 100 && cell.metadata.tree.contentVersion(of: file) == version + 1)
+    }
+
     @Test("A tick does not end a session that was renewed after the leader listed it")
     mutating func renewed() {
         passTerm()

@@ -164,6 +164,11 @@ struct Cell: CustomTestStringConvertible {
         return (page?.entries ?? []).map { String(decoding: $0.name, as: UTF8.self) }
     }
 
+    /// Whether a leader would propose a step of background work.
+    func hasExpired(isShortOfSpace: Bool = false) -> Bool {
+        metadata.tree.hasExpired(in: metadata.allVolumes, at: now, isShortOfSpace: isShortOfSpace)
+    }
+
     /// Goes on with this state; the twin keeps its own.
     mutating func replace(with state: MasterState) { metadata = state }
 

@@ -26,10 +26,7 @@ private struct DeletedCell {
         #expect(cell.change(.volume(.configure(tree.volume(of: root), settings))) == .done)
     }
     mutating func settle(isShortOfSpace: Bool = false) {
-        while tree.hasSteps
-            || tree.hasExpired(
-                at: cell.now, rules: cell.metadata.rules, isShortOfSpace: isShortOfSpace)
-        {
+        while tree.hasSteps || cell.hasExpired(isShortOfSpace: isShortOfSpace) {
             cell.expect(.done, .maintainVolumes(isShortOfSpace: isShortOfSpace))
         }
         #expect((try? decode(encode(cell.metadata)))?.digest() == cell.metadata.digest())

@@ -17,7 +17,7 @@ extension VolumeCell {
         for _ in VolumeSnapshot.Kind.scheduled {
             cell.expect(.done, .scheduledSnapshot(id, identity: 1))
         }
-        if tree.hasExpired(at: cell.now, rules: cell.metadata.rules, isShortOfSpace: false) {
+        if cell.hasExpired() {
             cell.expect(.done, .maintainVolumes(isShortOfSpace: false))
         }
     }

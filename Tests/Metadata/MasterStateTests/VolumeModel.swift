@@ -336,7 +336,6 @@ struct VolumeModel {
         cell.now = cell.now + .seconds(2 * 86_400)
         repeat {
             maintain()
-        } while tree.hasSteps
-            || tree.hasExpired(at: cell.now, rules: cell.metadata.rules, isShortOfSpace: false)
+        } while tree.hasSteps || cell.hasExpired()
     }
 }

@@ -13,11 +13,25 @@ extension VolumeModel {
         }
     }
 
+    /// The usage of each volume equals the sum over its named inodes and its orphans.
+    fileprivate func checkUsage() {
+        let named = walk(.root).map(\.entry.inode)
+        let visible = Set(named + cell.metadata.orphans(of: cell.session)).compactMap(
+            cell.attributes)
+        for volume in tree.volumes.all {
+            let own = visible.filter { tree.volumes.covers(volume.id, $0.volume) }
+            let bytes = own.reduce(0) { $0 + ($1.kind == .file ? $1.size : 0) }
+            let expected = VolumeUsage(bytes: bytes, files: UInt64(own.count))
+            #expect(tree.volumes.used(in: volume.id) == expected)
+        }
+    }
+
     /// Labels follow the tree, and a reloaded checkpoint has the same usage and digest.
     fileprivate mutating func checkReload() throws {
         let reloaded = try decode(encode(cell.metadata))
         #expect(reloaded.digest() == cell.metadata.digest())
         #expect(reloaded.tree.metadataBytes == tree.metadataBytes)
+        #expect(reloaded.counts == cell.metadata.counts)
         for volume in tree.volumes.all {
             #expect(reloaded.tree.volumes.used(in: volume.id) == tree.volumes.used(in: volume.id))
             #expect(reloaded.tree.metadata(in: volume.id) == tree.metadata(in: volume.id))
@@ -88,6 +102,7 @@ func volumeModel() throws {
         for _ in 0..<12 {
             for _ in 0..<50 { model.step() }
             model.checkSnapshots()
+            model.checkUsage()
             try model.checkReload()
             let ids = model.images.keys.sorted()
             for (old, new) in zip(ids, ids.reversed()) where old != new {

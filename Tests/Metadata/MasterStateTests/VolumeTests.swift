@@ -143,7 +143,8 @@ func conversionWaits() {
     settle()
     let tree = cell.metadata.tree
     #expect(
-        tree.conversions.running.last.flatMap(tree.obstacle(toWalkOf:))?.inode == inner
+        tree.conversions.running.last.flatMap { tree.conversions.obstacle(to: $0, tree) }?.inode
+            == inner
             && cell.attributes(file)?.volume == VolumeID.none)
     cell.succeeds(.unlock([.names(of: inner)]))
     settle()
@@ -198,9 +199,8 @@ func deletedFiles() throws {
     // A jump of the clock expires nothing.
     volume.cell.now = volume.cell.now + .seconds(90_000)
     volume.cell.expect(.done, .postponeDeadlines(.seconds(90_000)))
-    #expect(
-        !volume.tree.hasExpired(
-            at: volume.cell.now, rules: volume.cell.metadata.rules, isShortOfSpace: false))
+    volume.cell.expect(.done, .maintainVolumes(isShortOfSpace: false))
+    #expect(volume.tree.deleted.count == 2)
     volume.cell.expect(.done, .maintainVolumes(isShortOfSpace: true))
     #expect(
         volume.tree.deleted.count == 0
