@@ -21,7 +21,7 @@ package struct Conversion: Keyed, Coded {
     /// The sessions that have not refreshed, in ascending order.
     package internal(set) var awaited: [SessionID] = []
     /// See `ExclusiveConversion`. The kind of the checkpoint item records this.
-    var isExclusive = false
+    package internal(set) var isExclusive = false
 
     init(volume: VolumeID, from: VolumeID, to: VolumeID, number: UInt32) {
         (self.volume, self.from, self.to, self.number) = (volume, from, to, number)
