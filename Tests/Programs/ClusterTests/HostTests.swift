@@ -161,6 +161,6 @@ import Testing
         { Array($0.replacing("\n", with: " \t\r\r").utf8) },
         { Array(("# note\n\n  " + $0.replacing("\n", with: " # note\n")).utf8) },
         { ("\u{FEFF}" + $0).utf16.flatMap { withUnsafeBytes(of: $0.littleEndian, Array.init) } },
-        { $0.utf16.flatMap { withUnsafeBytes(of: $0.bigEndian, Array.init) } },
+        { ("\u{FEFF}" + $0).utf16.flatMap { withUnsafeBytes(of: $0.bigEndian, Array.init) } },
     ]
 }

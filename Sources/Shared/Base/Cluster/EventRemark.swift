@@ -1,7 +1,6 @@
 // The remark of an event: what was changed, and by whom. From log format 4 on.
 //
-// The encoding of events is released, so the remark follows the name after a zero byte. The leader
-// removes it for older clients.
+// The encoding of events is released, so the remark follows the name after a zero byte.
 
 extension CellEvent {
     package var remark: String {

@@ -1,6 +1,6 @@
 // Fields that were added to a type after its encoding was released.
 
-/// A type whose own encoding omits `supplement`, so that older releases can read it.
+/// A type whose own encoding omits `supplement`, so that stored records keep their bytes.
 package protocol Supplemented: Hashable, Coded {
     associatedtype Supplement: Coded
     var supplement: Supplement { get set }

@@ -22,7 +22,7 @@ package struct DeletedOrigin: Hashable, Coded {
     package var session = SessionID.none
     /// The label of that session.
     package var client = ""
-    /// Nil if the client runs an older release.
+    /// Nil if the client has named no process.
     package var remover: Remover?
     /// The mtime of the directory just before the removal.
     package var parentModified: Timestamp?

@@ -204,8 +204,8 @@ struct ListenerHandshake {
             let text =
                 version < versions.lowerBound
                 ? "only release \(Release.previousName) can share a cell with this one: "
-                    + "upgrade all hosts to \(Release.previousName) first, or stop the cell and "
-                    + "upgrade all hosts at once"
+                    + "upgrade all hosts to \(Release.previousName) first, or stop the cell "
+                    + "and upgrade all hosts at once"
                 : "protocol version \(version) is not supported: upgrade martlet on the server"
             return .refuse(Refused(reason: .version, text: text))
         }

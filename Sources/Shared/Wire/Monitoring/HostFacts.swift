@@ -9,7 +9,7 @@ private func shortened(_ text: String) -> String {
     text.utf8.count <= textLimit ? text : String(text.unicodeScalars.prefix(textLimit / 4))
 }
 
-/// A process that runs an older release than the leader.
+/// A process that runs the previous release, or a server that the upgrade still waits for.
 package struct OlderRelease: Hashable, Listed {
     package var role: PeerRole
     /// The id of the master, the chunk server or the session; 0 for a refused client.

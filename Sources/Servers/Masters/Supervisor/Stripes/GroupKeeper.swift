@@ -305,8 +305,6 @@ package struct GroupKeeper: Sendable {
 
     // MARK: Requests from the rest of the leader
 
-    package var hasRebuildJobs: Bool { rebuilds.hasJobs }
-
     /// `failed` has the jobs that the worker could not finish.
     package mutating func takeRebuild(failed: [LayerJob], _ context: MasterContext) -> LayerJob? {
         for case .rebuild(let layer, _) in failed {
