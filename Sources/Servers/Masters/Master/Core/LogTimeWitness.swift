@@ -49,6 +49,8 @@ struct LogTimeWitness: Sendable {
             let jump = context.logTime - (anchor.log + (context.now - anchor.at))
             if jump >= Self.smallestJump { context.submit(.postponeDeadlines(jump), for: .event) }
         }
+        // The first election of a cell ends no outage.
+        guard beforeElection != .zero else { return }
         let sinceLastEntry = context.logTime - beforeElection
         guard let lastLed else {
             // This master started during the outage, so it knows only the outage's maximum length.
