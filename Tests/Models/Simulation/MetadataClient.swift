@@ -6,11 +6,12 @@ import Node
 import Wire
 
 extension MetadataReply {
-    /// The reply without the notes and the fence version, which scripted clients ignore.
+    /// The reply without the notes, the chain and the fence version, which scripted clients ignore.
     var plain: MetadataReply {
         switch self {
         case .fenced(_, let reply): reply.plain
         case .annotated(let outcome, _): .outcome(outcome)
+        case .volume(.overlay(let file, let layout, _)): .outcome(.opened(file, layout))
         default: self
         }
     }

@@ -171,8 +171,8 @@ final class ModelClient: CellEndpoint {
         case .outcome(.sessionDead):
             if !isStopping { network.meter.addLostSession() }
             abandon()
-        case .permitted(_, let reply): call.completion(reply)
-        default: call.completion(reply)
+        case .permitted(_, let reply): call.completion(reply.plain)
+        default: call.completion(reply.plain)
         }
     }
 

@@ -105,10 +105,6 @@ import Wire
         cell.run(Limits.evictionGrace)
         #expect(cell.servers[cell.primary].fences == 1)
         #expect(cell.servers[cell.primary].receipt == VolumeReceipt(lastBarrier: barrier))
-        // Only a leader that sends the newer notice knows partial receipts.
-        #expect(cell.servers[cell.primary].partialReceipt == nil)
-        cell.voidPermits(of: [], after: 1, through: 1)
-        cell.run(.milliseconds(100))
         let partial = PartialReceipt(lastBarrier: barrier, fences: 1, excepted: [TestCell.set])
         #expect(cell.servers[cell.primary].partialReceipt == partial)
         cell.deaf = nil

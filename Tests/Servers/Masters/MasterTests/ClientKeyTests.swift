@@ -54,7 +54,7 @@ private struct Visit {
             .read(.layout(file, first: 0, count: 1)), .read(.extendedAttributes(file)),
             .read(.obstacle(to: lock)),
             .session(.awaitLock(lock, atMost: .zero)), .read(.content(.root, after: 0)),
-            .lease(.root, number: 1, leader: 0), .read(.volume(.space(file))),
+            .read(.volume(.space(file))),
         ]
         for query in ofFiles { #expect(visit.ask(query) == .outcome(.failed(.stale)), "\(query)") }
         let mark = FileEnd(inode: file, end: 0, truncation: 0, modified: .zero)
@@ -119,7 +119,8 @@ private struct Visit {
         guard
             case .permits(let asked) = visit.ask(
                 .session(.permits([visit.outside.chunk, chunk, never]))),
-            case .permitted(let given, .outcome(.opened)) = visit.ask(.session(.open(chunk.inode)))
+            case .permitted(let given, .annotated(.opened, _)) = visit.ask(
+                .session(.open(chunk.inode)))
         else { return #expect(Bool(false), "no permits") }
         for permits in [asked, given] {
             #expect(permits.map(\.chunk) == [chunk])

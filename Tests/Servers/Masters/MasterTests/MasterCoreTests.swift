@@ -208,7 +208,7 @@ import Wire
         let two = try #require(group.openSession(2))
         let file = try #require(group.create(one, 1, "a", open: true))
         let other = try #require(group.create(one, 2, "b"))
-        guard case .outcome(.opened) = group.query(.session(.open(other.inode)), two) else {
+        guard case .annotated(.opened, _) = group.query(.session(.open(other.inode)), two) else {
             Issue.record("not opened")
             return
         }
@@ -242,7 +242,7 @@ import Wire
         #expect(group.change(remover, 3, .unlink(parent: .root, name: [97])) == .done)
         #expect(group.change(remover, 4, .unlink(parent: .root, name: [98])) == .done)
         #expect(group.query(.session(.open(unseen.inode)), reader) == .outcome(.failed(.stale)))
-        guard case .outcome(.opened) = group.query(.session(.open(seen.inode)), reader) else {
+        guard case .annotated(.opened, _) = group.query(.session(.open(seen.inode)), reader) else {
             Issue.record("the file was freed before its open")
             return
         }

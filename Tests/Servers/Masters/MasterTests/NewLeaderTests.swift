@@ -43,6 +43,14 @@ private final class Takeover {
             id: MasterID(rawValue: 1), metadata: metadata, options: options, seed: 1)
         supervisor = Supervisor(&context)
         settle()
+        // A server's first report has no sets. The leader's answer requests them all.
+        for index in servers.indices {
+            let sets = exchange(&servers[index].sets, with: [:])
+            report(from: index)
+            servers[index].sets = sets
+        }
+        let secret = PermitSecret(number: 1, bytes: [], time: .zero)
+        supervisor.sendOrders(masters: .none, secret: secret, &context)
     }
 
     var view: ClusterReport { ClusterReport(supervisor, context) }
