@@ -54,7 +54,7 @@ extension TransferOptions {
     func requireOverwriting(
         _ target: Attributes, by source: Attributes, as credentials: Credentials, _ path: String
     ) throws(MartletError) {
-        guard skipUnchanged, !credentials.isPrivileged, target.kind == .file,
+        guard !force, !credentials.isPrivileged, target.kind == .file,
             target.mode & 0o222 == 0, source.mode & 0o222 != 0
         else { return }
         throw MartletError(

@@ -9,11 +9,12 @@ public struct TransferOptions: Sendable {
     /// Reads each copy back and compares checksums before the copy gets its name.
     public var verify: Bool
     /// Skips a file in a tree if its target has the same size, modification time and content. A
-    /// file that the caller names is always copied. If false, a copy also replaces
-    /// write-protected files.
+    /// file that the caller names is always copied.
     public var skipUnchanged: Bool
     /// With `skipUnchanged`, trusts the size and the modification time, and compares no content.
     public var update: Bool
+    /// Replaces write-protected files.
+    public var force: Bool
     /// The number of files that are copied at the same time, from 1 to 64.
     public var jobs: Int
     /// The umask for a new file that is uploaded from a pipe or a device.
@@ -21,12 +22,13 @@ public struct TransferOptions: Sendable {
 
     public init(
         recursive: Bool = false, verify: Bool = true, skipUnchanged: Bool = true,
-        update: Bool = false, jobs: Int = 8
+        update: Bool = false, force: Bool = false, jobs: Int = 8
     ) {
         self.recursive = recursive
         self.verify = verify
         self.skipUnchanged = skipUnchanged
         self.update = update
+        self.force = force
         self.jobs = jobs
     }
 

@@ -35,7 +35,8 @@ struct TransferFlags: ParsableArguments {
 
     var options: TransferOptions {
         TransferOptions(
-            recursive: recursive, verify: verify, skipUnchanged: !force, update: update, jobs: jobs)
+            recursive: recursive, verify: verify, skipUnchanged: !force, update: update,
+            force: force, jobs: jobs)
     }
 
     func validate() throws {
