@@ -79,7 +79,7 @@ package struct ChunkLookup: Sendable {
                 gap = next(gap)
             }
             count -= 1
-            // What lies behind the gap moves into it, unless that is before its home.
+            // Backward-shift deletion: a later cell fills the gap, unless its home follows the gap.
             var place = next(gap)
             while cells[place] != 0 {
                 let distance = (place - home(cells[place] >> 32)) & (cells.count - 1)
