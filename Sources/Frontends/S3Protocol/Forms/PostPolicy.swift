@@ -20,7 +20,7 @@ struct PostPolicy {
         let encoded = String(utf8: text.utf8.filter { $0 > 0x20 })
         let unreadable = Self.malformed("it must be a JSON object in Base64")
         guard let bytes = [UInt8](base64: encoded) else { throw unreadable }
-        let root = try JSON(policy: Self.withoutDollarEscapes(bytes)) { _ in unreadable }
+        let root = try JSON(policy: bytes) { _ in unreadable }
         guard case .object(let fields) = root else { throw unreadable }
         guard fields.count == 2, let list = root["conditions"]?.items,
             let expiration = root["expiration"]?.text.flatMap(Timestamp.init(date:))
@@ -29,11 +29,6 @@ struct PostPolicy {
         }
         self.expiration = expiration
         for condition in list { try add(condition) }
-    }
-
-    /// S3 defines the escape `\$`, which JSON lacks. In `\\$`, the escape is that of a backslash.
-    private static func withoutDollarEscapes(_ bytes: [UInt8]) -> [UInt8] {
-        bytes.replacing(#"\\"#.utf8, with: #"\u005C"#.utf8).replacing(#"\$"#.utf8, with: "$".utf8)
     }
 
     private mutating func add(_ condition: JSON) throws(S3Error) {

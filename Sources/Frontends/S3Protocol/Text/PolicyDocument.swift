@@ -10,28 +10,38 @@ extension JSON {
     /// Reads UTF-8 whose numbers are integers. The members of each object are sorted by name.
     /// `malformed` makes the error from a reason.
     init(policy bytes: [UInt8], malformed: (String) -> S3Error) throws(S3Error) {
+        let (text, memberCount) = Self.normalized(bytes)
         // A zero byte would make the decoder read UTF-16 or UTF-32.
-        guard bytes.isUTF8, !bytes.contains(0),
-            let root = try? JSONDecoder().decode(Node.self, from: Data(bytes))
+        guard bytes.isUTF8, !text.contains(0),
+            let root = try? JSONDecoder().decode(Node.self, from: Data(text))
         else { throw malformed("it is not JSON") }
-        guard root.memberCount == Self.separatorCount(in: bytes) else {
+        guard root.memberCount == memberCount else {
             throw malformed("an object with distinct names is expected")
         }
         self = root.value
     }
 
-    /// The colons outside of strings. Each member of an object has exactly one.
-    private static func separatorCount(in bytes: [UInt8]) -> Int {
-        var (count, isInString, rest) = (0, false, bytes[...])
+    /// Rewrites two things that JSON lacks: escapes such as `\$`, which S3 defines for forms, and
+    /// control characters in strings. Policies that 0.3.0 stored can have both. Also counts the
+    /// colons outside of strings, of which each member of an object has exactly one.
+    private static func normalized(_ bytes: [UInt8]) -> (text: [UInt8], memberCount: Int) {
+        var (text, count, isInString, rest) = ([UInt8](), 0, false, bytes[...])
         while let byte = rest.popFirst() {
             switch Unicode.Scalar(byte) {
-            case "\\": _ = rest.popFirst()
+            case "\\" where isInString:
+                guard let next = rest.first, #""\/bfnrtu"#.utf8.contains(next) else { continue }
+                text += [byte, rest.removeFirst()]
+                continue
+            case "\0"..<" " where isInString:
+                text += ((byte < 16 ? #"\u000"# : #"\u00"#) + String(byte, radix: 16)).utf8
+                continue
             case "\"": isInString.toggle()
             case ":" where !isInString: count += 1
             default: break
             }
+            text.append(byte)
         }
-        return count
+        return (text, count)
     }
 }
 
@@ -61,5 +71,4 @@ private struct Node: Decodable {
             value = container.decodeNil() ? .null : .bool(try container.decode(Bool.self))
         }
     }
-
 }
