@@ -35,7 +35,7 @@ import Wire
         }
         let text = try report(HostFacts(releases: releases), down: [4]).text
         #expect(text.hasPrefix("MARTLET WARNING: SERVER_DOWN, RELEASE_REFUSED\n"))
-        #expect(text.contains("server-4 runs release 0.3.0") && text.contains("master 2 runs"))
+        #expect(text.contains("server-4, which has protocol 8") && text.contains("master 2, which"))
         #expect(text.contains("upgrade martlet") && !text.contains("MTU"))
     }
 

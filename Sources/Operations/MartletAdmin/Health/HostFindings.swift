@@ -22,8 +22,7 @@ extension CellOverview {
             hosts.releases.filter(\.isRefused).map {
                 HealthFault(
                     subjects: [name(of: $0)],
-                    text: "\(name(of: $0)) runs release \(Release.previousName) in an upgraded cell"
-                )
+                    text: "the cell refuses \(name(of: $0)), which has protocol \($0.version)")
             }
         case .diskUnused:
             faultsByProcess.flatMap { host in
@@ -154,7 +153,7 @@ extension CellOverview {
         let name =
             release.role == .client
             ? "client \(release.node)" : name(of: release.role, release.node)
-        return release.origin.isEmpty || release.isRefused
+        return release.origin.isEmpty || release.isRefused && release.role != .client
             ? name : "\(name) (\(printable(release.origin)))"
     }
 
