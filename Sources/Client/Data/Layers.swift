@@ -91,7 +91,8 @@ package final class Layers: Sendable {
     }
 
     /// Thaws a file, allocates the top layer of a chunk and gets its chain, in one request. Returns
-    /// nil if the masters cannot do that. The chain lacks a top layer if no set is open.
+    /// nil if the masters lack memory or the session has ended. The chain lacks a top layer if no
+    /// set is open.
     func addOverlay(
         to inode: InodeID, index: UInt32, _ session: ClientSession, _ deadline: Deadline
     ) throws(FileError) -> (attributes: Attributes, layout: Layout, chain: ChunkChain)? {

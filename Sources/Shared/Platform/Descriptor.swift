@@ -38,13 +38,18 @@ package final class Descriptor: Sendable {
     /// A path that names the file in this process and in its new children, even if it was deleted.
     package var path: String { "/proc/self/fd/\(number)" }
 
-    /// A file in memory that only its owner can read.
-    package static func privateFile(_ bytes: [UInt8]) throws(SystemCallError) -> Descriptor {
+    /// An empty file in memory.
+    package static func memoryFile(named name: String) throws(SystemCallError) -> Descriptor {
         // The C library hides memfd_create and MFD_CLOEXEC behind _GNU_SOURCE.
         typealias Create = @convention(c) (UnsafePointer<CChar>, UInt32) -> Int32
         guard let create = dlsym(nil, "memfd_create").map({ unsafeBitCast($0, to: Create.self) })
         else { throw SystemCallError("memfd_create", code: ENOSYS) }
-        let file = try Descriptor(create("martlet keys", 1), from: "memfd_create")
+        return try Descriptor(create(name, 1), from: "memfd_create")
+    }
+
+    /// A file in memory that only its owner can read.
+    package static func privateFile(_ bytes: [UInt8]) throws(SystemCallError) -> Descriptor {
+        let file = try memoryFile(named: "martlet keys")
         guard fchmod(file.number, 0o600) == 0,
             pwrite(file.number, bytes, bytes.count, 0) == bytes.count
         else { throw SystemCallError("writing a file in memory") }

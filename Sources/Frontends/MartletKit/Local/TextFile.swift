@@ -33,7 +33,7 @@ package struct TextFile {
     }
 
     /// `source` names the input in errors, and `failure` is their class if it is not text.
-    private init(_ bytes: [UInt8], from source: String, _ failure: MartletError.Kind)
+    init(_ bytes: [UInt8], from source: String, _ failure: MartletError.Kind)
         throws(MartletError)
     {
         // The library follows a byte order mark only in a regular file. The input may be a pipe.
@@ -51,7 +51,7 @@ package struct TextFile {
         {
             text = nil
         } catch {
-            throw MartletError(.failed, "cannot read \(source): \(error)")
+            throw MartletError(.failed, "cannot read \(source) through /proc; mount it: \(error)")
         }
         // UTF-16 without a byte order mark can be valid UTF-8, with zero bytes.
         guard let text, !text.utf8.contains(0) else {
@@ -85,7 +85,6 @@ package struct TextFile {
         }
         return try TextFile(bytes, from: "standard input", .usage)
     }
-
 }
 
 extension StringProtocol {

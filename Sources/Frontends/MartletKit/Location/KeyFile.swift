@@ -157,7 +157,7 @@ package struct KeyFile: Sendable {
                     let bytes = try LocalFile.read(path, bound: 64 << 10, as: kind)
                     guard bytes != unchanged || reported != nil else { continue }
                     unchanged = nil
-                    let file = try KeyFile(TextFile(reading: path, as: kind), from: path)
+                    let file = try KeyFile(TextFile(bytes, from: path, .failed), from: path)
                     file.warnIfReadable(path)
                     guard file.keys != ring.all else {
                         (reported, unchanged) = (nil, bytes)

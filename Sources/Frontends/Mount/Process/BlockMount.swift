@@ -62,7 +62,7 @@ enum BlockMount {
     {
         let path = "/dev/loop-control"
         let control = try Descriptor(open(path, O_RDWR | O_CLOEXEC), from: path)
-        let file = try Descriptor(martlet_memory_file("martlet"), from: "memfd_create")
+        let file = try Descriptor.memoryFile(named: "martlet")
         defer { withExtendedLifetime((control, file, scratch)) {} }
         var failure = SystemCallError("finding a free loop device", code: EBUSY)
         for _ in 0..<attempts {

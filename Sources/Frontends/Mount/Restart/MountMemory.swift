@@ -44,10 +44,11 @@ package final class MountMemory: @unchecked Sendable {
 
     /// Creates the memory of a new mount.
     package convenience init() throws(MountError) {
-        let number = martlet_memory_file("martlet mount")
-        guard number >= 0 else { throw .system("memfd_create", errno) }
-        let descriptor = Descriptor(owning: number)
-        guard ftruncate(number, off_t(Self.size)) == 0 else {
+        let descriptor: Descriptor
+        do { descriptor = try .memoryFile(named: "martlet mount") } catch {
+            throw .system("memfd_create", error.code)
+        }
+        guard ftruncate(descriptor.number, off_t(Self.size)) == 0 else {
             throw .system("sizing the recovery log (see ulimit -f)", errno)
         }
         try self.init(mapping: descriptor)

@@ -30,12 +30,6 @@ struct SyncCommand: ParsableCommand {
         let isRoot = place.entry?.root == "/"
         guard (isRoot ? fsync(file) : ioctl(file, UInt(SyncControl.ioctl))) != 0 else { return }
         let code = errno
-        guard code != ENOTTY else {
-            throw MartletError(
-                .failed,
-                "\(place.path) is a bind mount, and its mount process runs an older release: sync "
-                    + "the original mount point, or run martlet mount --restart there")
-        }
         guard code == EIO || code == ENOSPC else { throw MartletError(errno: code, place.path) }
         throw MartletError(
             .failed,

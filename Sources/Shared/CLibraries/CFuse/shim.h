@@ -81,11 +81,6 @@ static inline int martlet_set_process_name(const char *name) {
 static const int MARTLET_SYS_READV = SYS_readv;
 static const int MARTLET_SYS_SYNCFS = SYS_syncfs;
 
-// memfd_create(2) with MFD_CLOEXEC, which the C library hides.
-static inline int martlet_memory_file(const char *name) {
-    return (int)syscall(SYS_memfd_create, name, 1U);
-}
-
 // The id of the calling thread; gettid(2), which the C library hides.
 static inline int martlet_thread_id(void) { return (int)syscall(SYS_gettid); }
 
