@@ -80,7 +80,7 @@ extension MasterGroup {
         try group.expectSwitch()
     }
 
-    @Test("A chunk server without sets delays the switch only while it is connected")
+    @Test("A chunk server without sets delays the switch only while it may be running")
     func emptyChunkServer() throws {
         let group = MasterGroup(masters: 1, servers: 1)
         let server = group.servers[0]
@@ -88,7 +88,11 @@ extension MasterGroup {
         try group.start(onLogOfFormat: Release.previous.format, [server.registration])
         group.connect(server, as: .previous)
         try group.expectWait(for: .chunkServer, 1, isConnected: true)
-        group.deliver(.disconnected(.server(server.id)), to: 0)
+        // The server needs a second to find the restarted master.
+        group.upgrade(0)
+        #expect(group.run { $0.leader != nil })
+        group.run(milliseconds: 1_000)
+        #expect(group.format == Release.previous.format)
         try group.expectSwitch()
     }
 

@@ -35,11 +35,14 @@ extension Leader {
         let servers = cluster.serverRecords.map(\.id)
         // The disks of one process run the same release.
         let connected = Set(servers.filter { context.isConnected(.server($0)) }.map(\.unit))
+        // A running server needs time to connect to a new leader.
+        let isEarly =
+            !isNew && context.now - supervisor.cluster.servers.since < Limits.serverSilence
         var listed: Set<UInt64> = []
         return masters
             + servers.filter {
                 (context.isOutdated(.server($0))
-                    || used.contains($0) && !connected.contains($0.unit))
+                    || (isEarly || used.contains($0)) && !connected.contains($0.unit))
                     && listed.insert($0.unit).inserted
             }.map(Peer.server)
     }
