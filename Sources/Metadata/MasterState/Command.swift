@@ -68,7 +68,7 @@ package struct Command: Hashable, Sendable {
         case confirmEnds([CutOrder])
         /// An operator command that the leader issues itself. -> done or refused
         case operate(Operation)
-        /// Raises the log format, once every master supports the new one. -> done
+        /// Raises the log format, once every server supports the new one. -> done
         case raise(format: UInt16)
         /// Starts an automatic rebalance plan if no plan is open. With nil, cancels the open
         /// automatic plan. -> done or refused

@@ -444,7 +444,7 @@ extension NodeLoop {
     }
 }
 
-// The minimum protocol version.
+// The refusal of servers of the previous release.
 extension NodeLoop {
     private func refusal(ofRelease peer: ProvenPeer) -> Refused? {
         guard isUpgraded, peer.version < Release.current.version, peer.identity.role != .client

@@ -78,7 +78,6 @@ package enum TemporaryKind: Hashable, Sendable {
 }
 
 extension Change {
-
     package var remover: Remover? {
         switch self {
         case .publish(let request): request.publication.remover

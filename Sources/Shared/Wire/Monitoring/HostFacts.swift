@@ -12,7 +12,7 @@ private func shortened(_ text: String) -> String {
 /// A process that runs the previous release, or a server that the upgrade still waits for.
 package struct OlderRelease: Hashable, Listed {
     package var role: PeerRole
-    /// The id of the master, the chunk server or the session; 0 for a refused client.
+    /// The id of the master, the chunk server or the session.
     package var node: UInt64
     package var version: UInt16
     /// The label of a session, or the IP address of a refused process.

@@ -4,7 +4,6 @@ package import Base
 
 /// Tests one direction of the link between two chunk servers (C22). The leader sends it to `from`,
 /// which forwards it to `to`, which returns it to the leader. Chunk servers keep no state for it.
-/// A follower sends a probe with equal ends to report a server that cannot reach the leader.
 package struct LinkProbe: Message, Listed {
     package static let kind = FrameKind.linkProbe
 

@@ -173,7 +173,6 @@ struct DirectoryLeases: Sendable {
             && holders[session]?.recalled.insert(directory).inserted ?? false
     }
 
-    func directories(of session: SessionID) -> Set<InodeID> { holders[session]?.directories ?? [] }
     func hasLeases(_ session: SessionID) -> Bool {
         holders[session].map { !$0.directories.isEmpty } ?? false
     }

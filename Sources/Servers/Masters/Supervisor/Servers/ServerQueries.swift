@@ -18,9 +18,6 @@ extension ServerMonitor {
         table.read(server) { $0.heard != nil } ?? false
     }
 
-    /// The time of the server's last report, or else the start of the leadership.
-    package func lastContact(with server: ServerID) -> Instant { table[server]?.reported ?? since }
-
     /// Whether a disk can be used now. A new leader presumes that a server is up until the server
     /// has had time to report.
     func isUp(_ disk: DiskRecord, now: Instant) -> Bool {

@@ -37,8 +37,6 @@ struct RebuildQueue: Sendable {
     /// The number of first passes that write to each disk.
     private var load: [DiskID: Int] = [:]
 
-    var hasJobs: Bool { !ready.isEmpty }
-
     /// A rebuild that has failed may never end, so it does not count.
     func isFree(_ disk: DiskID) -> Bool { load[disk] ?? 0 < Limits.fillsPerDisk }
 
