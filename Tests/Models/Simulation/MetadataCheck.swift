@@ -254,6 +254,8 @@ extension FileTree {
                 return reply == .outcome(found.map { .held($0.session, $0.lock) } ?? .done)
             case (.read(.lookup(let parent, let name)), .outcome(.entry(let told))):
                 return try lookup(parent, name) == told
+            case (.read(.lookup(let parent, let name)), .delegated(let told)):
+                return try lookup(parent, name).inode == told.inode && told.kind == .directory
             case (.read(.attributes(let inode)), .outcome(.entry(let told))):
                 return try attributes(of: inode) == told
             case (.read(.readLink(let inode)), .bytes(let told)): return try readLink(inode) == told
