@@ -28,9 +28,10 @@ private func simulate(_ arguments: [String]) async throws -> (output: String, st
 
 /// Runs seeds on two cores. All must pass, and together they must reach every probe.
 ///
-/// MARTLET_ALL runs `count` seeds, and also requires the `rare` probes. The default run takes
-/// `batch` seeds at a time, and stops before `count` once it has reached `probes`. A change that
-/// moves a probe to a later seed therefore costs time, but does not fail the test.
+/// MARTLET_ALL runs `count` seeds, up to three times until it has also reached the `rare` probes.
+/// The default run takes `batch` seeds at a time, and stops before `count` once it has reached
+/// `probes`. A change that moves a probe to a later seed therefore costs time, but does not fail
+/// the test.
 ///
 /// The first seeds run again in a process with other hash seeds, and must give the same events.
 private func expectNoFailure(
@@ -55,7 +56,7 @@ private func expectNoFailure(
     async let repetition = run(from: first, count: repeated)
     var missing = runsAll ? probes + rare : probes
     var lines: [Substring] = []
-    for seed in stride(from: first, to: first + count, by: step) {
+    for seed in stride(from: first, to: first + count * (runsAll ? 3 : 1), by: step) {
         async let lower = run(from: seed, count: step - upperCount)
         async let upper = run(from: seed + step - upperCount, count: upperCount)
         lines += try await lower + upper
