@@ -449,8 +449,9 @@ extension NodeLoop {
     private func refusal(ofRelease peer: ProvenPeer) -> Refused? {
         guard isUpgraded, peer.version < Release.current.version, peer.identity.role != .client
         else { return nil }
+        // After `.version`, the caller would try older protocols, and log only their refusal.
         return Refused(
-            reason: .version,
+            reason: .overloaded,
             text: "all other servers of the cell are upgraded: upgrade martlet on this host")
     }
 

@@ -102,11 +102,12 @@ struct WayTests {
         let request = Frame(kind: .writeRequest, head: [1])
         _ = try oldClient.call(request, timeout: .seconds(10))
         for _ in 0..<5_000 where oldServer.isOpen { usleep(1_000) }
-        guard case .refused(.version, let text)? = oldServer.end else {
+        guard case .refused(let reason, let text)? = oldServer.end else {
             throw TransportError.timedOut
         }
-        #expect(text.contains("upgrade"))
-        #expect(throws: TransportError.refused(.version, text)) { try server.connect(by: older) }
+        // After `.version`, 0.3.0 would try lower protocols, whose refusal has another remedy.
+        #expect(reason != .version && text.contains("upgrade martlet on this host"))
+        #expect(throws: TransportError.refused(reason, text)) { try server.connect(by: older) }
         #expect(node.journal.saw { _ in node.surroundings?.refused.map(\.node) == [7] })
         #expect(try server.connect(to: node.address).isOpen)
         for connection in [oldClient, try client.connect(by: older)] {
