@@ -18,12 +18,13 @@ import Wire
     func upgrade() throws {
         let mixed = try report(
             HostFacts(releases: [
-                OlderRelease(role: .master, node: 2, version: 8),
+                OlderRelease(role: .master, node: 1, version: 8),
                 OlderRelease(role: .chunkServer, node: 203, version: 8),
                 OlderRelease(role: .client, node: 8, version: 8, origin: "mount a:/mnt"),
             ]))
         #expect(mixed.level == .ok)
-        #expect(mixed.text.hasSuffix("older release master 2; server-3; client 8 (mount a:/mnt)"))
+        let master = "master 1 at \(SampleCell().overview.status.masters[0].address.network)"
+        #expect(mixed.text.hasSuffix("older release \(master); server-3; client 8 (mount a:/mnt)"))
         #expect(mixed.json.encoded().contains(#""name": "server-3", "protocol": 8"#))
         #expect(try !report(HostFacts()).text.contains("older release"))
     }

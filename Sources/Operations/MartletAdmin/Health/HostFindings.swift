@@ -137,7 +137,12 @@ extension CellOverview {
     }
 
     private func names(of releases: [OlderRelease]) -> String {
-        abridged(releases.map { name(of: $0) }, to: 16, separator: "; ")
+        let names = releases.map { release in
+            let master = status.masters.first { UInt64($0.id.rawValue) == release.node }
+            guard release.role == .master, let master else { return name(of: release) }
+            return "\(name(of: release)) at \(master.address.network)"
+        }
+        return abridged(names, to: 16, separator: "; ")
     }
 
     var olderReleases: [JSON] {
@@ -150,11 +155,16 @@ extension CellOverview {
     }
 
     private func name(of release: OlderRelease) -> String {
+        if release.isRefused, release.role != .client {
+            return name(of: release.role, release.node)
+        }
         let name =
-            release.role == .client
-            ? "client \(release.node)" : name(of: release.role, release.node)
-        return release.origin.isEmpty || release.isRefused && release.role != .client
-            ? name : "\(name) (\(printable(release.origin)))"
+            switch release.role {
+            case .client: "client \(release.node)"
+            case .master: "master \(release.node)"
+            case .chunkServer: processName(of: ServerID(rawValue: release.node))
+            }
+        return release.origin.isEmpty ? name : "\(name) (\(printable(release.origin)))"
     }
 
     private func name(of role: PeerRole, _ node: UInt64) -> String {
