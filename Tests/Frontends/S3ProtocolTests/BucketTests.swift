@@ -84,7 +84,8 @@ private let policy = """
         let stored = policy.replacing("b/one", with: #"b/\one"#).replacing(
             #""Allow""#, with: "\"Allow\", \"Sid\": \"a\tb\\\nc\u{1F}\"")
         #expect(stored.contains(#"\one"#) && allows(stored.bytes, "GET", "/b/one"))
-        let invalid = [nested(32), nested(5_000), #""\u12""#, #"\1"#, "007", "1.5"].map(withID)
+        let invalid = [nested(32), nested(5_000), #""\u12""#, #"\1"#, "007", "1.5", "[1, ]"].map(
+            withID)
         for document in invalid + [policy.bytes.flatMap { [$0, 0] }, policy.bytes + [0xFF], []] {
             let code = refusal { _ = try BucketPolicy(document: document, bucket: "b".bytes) }
             #expect(code == .malformedPolicy, "\(String(utf8: document.prefix(30)))")

@@ -54,6 +54,10 @@ def prefix(stage):
     bucket.folder.chmod(0o711)
     stranger("PUT", bucket / "site/d/b", headers={"x-amz-copy-source": bucket / "site/a"}).ok()
     equal(anonymous(other, "GET", bucket / "site/d/b").ok().body, b"content")
+    # A policy from a Windows editor is stored without its byte order mark.
+    stored = s3("GET", bucket.path, query={"policy": ""}).ok().body
+    s3("PUT", bucket.path, "\ufeff".encode() + stored, {"policy": ""}).ok()
+    equal(s3("GET", bucket.path, query={"policy": ""}).ok().body, stored)
     for _ in range(2):
         s3("DELETE", bucket.path, query={"policy": ""}).ok()
     refused(anonymous(other, "GET", bucket / "site/a"), *DENIED)

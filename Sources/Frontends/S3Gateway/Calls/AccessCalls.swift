@@ -66,6 +66,8 @@ extension S3Call {
 
     func setBucketPolicy(_ document: [UInt8]) throws -> S3Response {
         _ = try store.configurableBucket(bucket)
+        // Clients cannot parse a returned policy that has a byte order mark.
+        let document = Array(document.trimmingPrefix("\u{FEFF}".utf8))
         _ = try BucketPolicy(document: document, bucket: bucket)
         try store.setDocument(.policy, of: bucket, to: document)
         return .noContent

@@ -10,9 +10,8 @@ extension JSON {
     /// Reads UTF-8 whose numbers are integers. The members of each object are sorted by name.
     /// `malformed` makes the error from a reason.
     init(policy bytes: [UInt8], malformed: (String) -> S3Error) throws(S3Error) {
-        let (text, memberCount) = Self.normalized(bytes)
         // A zero byte would make the decoder read UTF-16 or UTF-32.
-        guard bytes.isUTF8, !text.contains(0),
+        guard bytes.isUTF8, let (text, memberCount) = Self.normalized(bytes), !text.contains(0),
             let root = try? JSONDecoder().decode(Node.self, from: Data(text))
         else { throw malformed("it is not JSON") }
         guard root.memberCount == memberCount else {
@@ -23,8 +22,9 @@ extension JSON {
 
     /// Rewrites two things that JSON lacks: escapes such as `\$`, which S3 defines for forms, and
     /// control characters in strings. Policies that 0.3.0 stored can have both. Also counts the
-    /// colons outside of strings, of which each member of an object has exactly one.
-    private static func normalized(_ bytes: [UInt8]) -> (text: [UInt8], memberCount: Int) {
+    /// colons outside of strings, of which each member of an object has exactly one. Returns nil
+    /// for a trailing comma, which the decoder would accept and the clients would not.
+    private static func normalized(_ bytes: [UInt8]) -> (text: [UInt8], memberCount: Int)? {
         var (text, count, isInString, rest) = ([UInt8](), 0, false, bytes[...])
         while let byte = rest.popFirst() {
             switch Unicode.Scalar(byte) {
@@ -35,6 +35,8 @@ extension JSON {
             case "\0"..<" " where isInString:
                 text += ((byte < 16 ? #"\u000"# : #"\u00"#) + String(byte, radix: 16)).utf8
                 continue
+            case "]" where !isInString, "}" where !isInString:
+                if text.last(where: { $0 > 0x20 }) == UInt8(ascii: ",") { return nil }
             case "\"": isInString.toggle()
             case ":" where !isInString: count += 1
             default: break
