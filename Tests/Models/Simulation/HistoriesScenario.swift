@@ -239,6 +239,8 @@ final class HistoriesScenario: StoryScenario, Scenario, @unchecked Sendable {
             let end = world.now + limit
             while try program.files.statistics().files > 1 + directories.count {
                 guard world.now < end else { return expect(false, "space", "\(history)") }
+                // A dead mount keeps its orphans until a request needs them (K48).
+                if hasCrashed { _ = try program.files.ask(.spaceWait) }
                 program.sleep(.milliseconds(500))
             }
         }

@@ -396,6 +396,8 @@ final class VolumesScenario: StoryScenario, Scenario, @unchecked Sendable {
         try submit(.configure(volume, settings))
         let deadline = world.now + .seconds(80)
         while world.failure == nil {
+            // A dead mount keeps its orphans until a request needs them (K48).
+            if writer.process.isDead { _ = try admin.files.ask(.spaceWait) }
             let chunks = try admin.files.admin.map(after: .none, nil).sets.reduce(0) {
                 $0 + $1.chunks
             }
