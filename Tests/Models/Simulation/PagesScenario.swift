@@ -20,6 +20,11 @@ final class PagesScenario: StoryScenario, Scenario, @unchecked Sendable {
         case unchanged, ownWrite, rewrite, keptOpen, splitCommit, twoOpens, hiddenWrite, prefill
         case killedWriter, silentWriter, lostDelegation, lostLeader, lostWrite, lostSession
         case activeWriter, lostWithLeader, resized, hiddenByReader, withoutKernel
+
+        var losesWriter: Bool {
+            [.killedWriter, .silentWriter, .lostDelegation, .lostLeader, .withoutKernel]
+                .contains(self)
+        }
     }
 
     private let story: Story
@@ -36,6 +41,10 @@ final class PagesScenario: StoryScenario, Scenario, @unchecked Sendable {
             || random.chance(1, of: 2)
         length = (isLarge ? 7 * Limits.block : 0) + 100 + random.below(9_000)
         super.init(title: story.rawValue, isFull: story == .lostWrite, clients: 3, random: &random)
+        // Before the upgrade, overwrites are not announced (K50), so only K11 reveals a lost one.
+        if story.losesWriter, seed / UInt64(Story.allCases.count) % 2 == 1 {
+            for master in 0..<masters { world.nodes[master].release = Release.previous.version }
+        }
     }
 
     func run() {
@@ -419,22 +428,32 @@ final class PagesScenario: StoryScenario, Scenario, @unchecked Sendable {
         }
     }
 
-    /// The cell is full, so the kernel has bytes that no chunk server has.
+    /// The cell is full, so the kernel has bytes that no chunk server has. `write` fails if the
+    /// cell is full already (K52), and else `close` does.
     private func loseOwnWrite() {
+        @Sendable func expectingLoss(_ call: () throws -> Void) throws {
+            do { try call() } catch FileError.noSpace { reached.insert("write-lost") }
+        }
+        func write() {
+            openHandle(write: true)
+            perform(observer) { [self] _ in
+                try expectingLoss { try kernel.write(version(1), to: handles[0]) }
+            }
+        }
+        let isBuffered = random.chance(1, of: 2)
+        if isBuffered {
+            disconnect(observer, from: masters..<world.nodes.count)
+            write()
+        }
         perform(writer) { [self] program in
             let filler = version(2)
             for number in 2..<200 {
                 do { try program.put(number, filler, in: .root) } catch FileError.noSpace { return }
             }
         }
+        if isBuffered { world.healNetwork() } else { write() }
         perform(observer) { [self] program in
-            let handle = try kernel.open(in: directory, write: true)
-            for call in [
-                { try self.kernel.write(self.version(1), to: handle) },
-                { try self.kernel.close(handle) },
-            ] {
-                do { try call() } catch FileError.noSpace { reached.insert("write-lost") }
-            }
+            try expectingLoss { try kernel.close(handles[0]) }
             program.pause(300_000)
             let cached = try kernel.read(kernel.open(in: directory))
             expect(try cached == program.get(0, in: directory), "stale-pages", "after ENOSPC")
