@@ -35,6 +35,8 @@ struct FakeServer {
     /// The list of expired sessions that it keeps to.
     var fences = FenceList()
     var sendsReceipts = true
+    /// If false, its backfills make no progress.
+    var finishesFills = true
     /// The sets that its receipts except.
     var stalled: [SetID] = []
     var used: UInt64 = 1 << 30
@@ -89,7 +91,8 @@ struct FakeServer {
         for fill in orders.fills {
             fills.append(fill)
             sets[fill.set]?.learner = LearnerProgress(
-                disk: fill.learner.disk, durable: .none, isCounted: true, isReady: true)
+                disk: fill.learner.disk, durable: .none, isCounted: finishesFills,
+                isReady: finishesFills)
         }
         for next in orders.discards {
             discards.append(next)
@@ -368,7 +371,9 @@ final class MasterGroup {
             else { return }
             if orders.isLeader {
                 servers[place].obey(orders)
-                for fill in orders.fills { receiveCopy(fill, from: place) }
+                for fill in orders.fills where servers[place].finishesFills {
+                    receiveCopy(fill, from: place)
+                }
             } else {
                 turn(place)
             }

@@ -58,6 +58,40 @@ extension MasterGroup {
         #expect(fills.allSatisfy { $0.learner.disk == disk })
     }
 
+    @Test("A set waits beyond the repair delay for a returned replica that is busy (C19)")
+    func busyReturnedReplica() throws {
+        let group = MasterGroup(masters: 1, servers: 4, repairDelay: .seconds(6))
+        group.run(milliseconds: 2_500)
+        group.write(records: 5)
+        let own = Set(group.servers[0].sets.keys)
+        try #require(own.count > Limits.fillsPerDisk)
+        for index in group.servers.indices { group.servers[index].finishesFills = false }
+        group.servers[0].isUp = false
+        group.run(milliseconds: 5_000)
+        group.write(records: 505, skipping: 0)
+        group.servers[0].incarnation += 1
+        group.servers[0].isUp = true
+        group.run(milliseconds: 8_000)
+        let fills = group.servers.flatMap(\.fills).filter { own.contains($0.set) }
+        #expect(Set(fills.map(\.learner.disk)) == [group.servers[0].disk])
+    }
+
+    @Test("A copy without progress is abandoned after 20 s (C23)")
+    func stalledCopy() throws {
+        let group = MasterGroup(masters: 1, servers: 5, repairDelay: .seconds(1))
+        group.reportPause = .milliseconds(200)
+        group.run(milliseconds: 2_500)
+        group.write(records: 5)
+        for index in group.servers.indices { group.servers[index].finishesFills = false }
+        group.servers[0].isUp = false
+        try #require(group.run { $0.servers.contains { !$0.fills.isEmpty } })
+        var isAbandoned: Bool { group.logLines.contains { $0.contains("no progress for 20 s") } }
+        group.run(milliseconds: 18_000)
+        #expect(!isAbandoned)
+        group.run(milliseconds: 4_000)
+        #expect(isAbandoned)
+    }
+
     @Test("A server gets no deletions while one of its reports is unread")
     func backlog() throws {
         let group = MasterGroup(masters: 1, servers: 3)
