@@ -41,10 +41,7 @@ final class PagesScenario: StoryScenario, Scenario, @unchecked Sendable {
             || random.chance(1, of: 2)
         length = (isLarge ? 7 * Limits.block : 0) + 100 + random.below(9_000)
         super.init(title: story.rawValue, isFull: story == .lostWrite, clients: 3, random: &random)
-        // Before the upgrade, overwrites are not announced (K50), so only K11 reveals a lost one.
-        if story.losesWriter, seed / UInt64(Story.allCases.count) % 2 == 1 {
-            for master in 0..<masters { world.nodes[master].release = Release.previous.version }
-        }
+        if story.losesWriter, seed / UInt64(Story.allCases.count) % 2 == 1 { deferUpgrade() }
     }
 
     func run() {

@@ -113,6 +113,12 @@ class StoryScenario: WorldObserver, @unchecked Sendable {
         }
     }
 
+    /// Keeps the cell at the previous release until its masters restart. Overwrites are then not
+    /// announced (K50), so only K11 reveals those of a lost writer.
+    func deferUpgrade() {
+        for master in 0..<masters { world.nodes[master].release = Release.previous.version }
+    }
+
     /// The writer dies once write-back has stored the data of `write`, but before its commit.
     func killWriter(during write: @escaping @Sendable (Program) throws -> Void) {
         // An overwrite waits for the writer's earlier changes (K19), so those must not be lost.

@@ -35,6 +35,7 @@ final class WalksScenario: StoryScenario, Scenario, @unchecked Sendable {
         isGuest = story == .forbidden || story != .ownWrite && seed % 2 == 1
         super.init(title: story.rawValue, observerKey: isGuest ? 1 : nil, random: &random)
         kernel = SimKernel(observer)
+        if story == .lostWriter, seed / UInt64(Story.allCases.count) % 2 == 1 { deferUpgrade() }
     }
 
     func run() {
