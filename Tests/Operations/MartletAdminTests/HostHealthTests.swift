@@ -23,7 +23,7 @@ import Wire
                 OlderRelease(role: .client, node: 8, version: 8, origin: "mount a:/mnt"),
             ]))
         #expect(mixed.level == .ok)
-        let master = "master 1 at \(SampleCell().overview.status.masters[0].address.network)"
+        let master = "master 1 at \(SampleCell.address(9).network)"
         #expect(mixed.text.hasSuffix("older release \(master); server-3; client 8 (mount a:/mnt)"))
         #expect(mixed.json.encoded().contains(#""name": "server-3", "protocol": 8"#))
         #expect(try !report(HostFacts()).text.contains("older release"))

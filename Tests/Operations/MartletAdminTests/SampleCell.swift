@@ -20,7 +20,7 @@ struct SampleCell {
         inode: InodeID(rawValue: 5), path: Array("/lost".utf8), set: SetID(rawValue: 7), offset: 0,
         length: 10, isCertain: true)
 
-    private static func address(_ number: UInt64) -> PeerAddress {
+    static func address(_ number: UInt64) -> PeerAddress {
         PeerAddress(network: "host-\(number):7421", socket: "", machine: "host-\(number)")
     }
 
