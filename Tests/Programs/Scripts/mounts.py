@@ -5,6 +5,7 @@ import os
 import re
 import signal
 import subprocess
+import urllib.error
 import urllib.request
 from contextlib import suppress
 from pathlib import Path
@@ -88,9 +89,16 @@ class Mount:
             self.wait_for_server(count + 1)
 
     def restarts(self, cause):
-        address = re.findall(r"metrics address=(\S+)", self.log.read_text())[-1]
         opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
-        text = opener.open(f"http://{address}/metrics", timeout=60).read().decode()
+
+        # `mount --restart` can return before the new process has logged its port.
+        def metrics():
+            address = re.findall(r"metrics address=(\S+)", self.log.read_text())[-1]
+            with suppress(urllib.error.URLError):
+                return opener.open(f"http://{address}/metrics", timeout=60).read().decode()
+            return None
+
+        text = eventually("the mount serves its metrics", metrics)
         return int(re.search(rf'martlet_mount_restarts_total{{cause="{cause}"}} (\d+)', text)[1])
 
 
