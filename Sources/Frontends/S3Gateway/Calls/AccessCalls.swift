@@ -9,6 +9,19 @@ extension S3Call {
         "An ACL can only make a bucket or an object private. Open objects with a bucket policy, "
             + "or with modes and ACLs in a mount.")
 
+    /// Only a lenient gateway lets such a header pass, and it then has no effect. A bucket that
+    /// blocks public ACLs refuses it all the same (G21).
+    func checkCannedACL(of operation: S3Operation) throws {
+        guard let name = request["x-amz-acl"], CannedACL.publicNames.contains(name),
+            operation.changes, operation != .createBucket
+        else { return }
+        try requireUnblocked(.newACLs)
+    }
+
+    private func requireUnblocked(_ flag: PublicAccessBlock) throws {
+        if try store.blocks(flag, in: bucket) { throw flag.refusal }
+    }
+
     func setBucketGrants(_ document: [UInt8]) throws -> S3Response {
         try setGrants(document) {
             try store.configurableBucket(bucket)
@@ -34,6 +47,9 @@ extension S3Call {
         let closed = AccessGrants(owner: try find().user)
         guard !document.isEmpty || request["x-amz-acl"] != nil else {
             throw S3Error(.invalidRequest, "The request needs an ACL in its body or in x-amz-acl.")
+        }
+        if !document.isEmpty, try AccessGrants.arePublic(in: document) {
+            try requireUnblocked(.newACLs)
         }
         if try document.isEmpty ? store.acl == .private : closed.isStated(by: document) {
             try store.makePrivate(find)
@@ -69,6 +85,8 @@ extension S3Call {
         // Clients cannot parse a returned policy that has a byte order mark.
         let document = Array(document.trimmingPrefix("\u{FEFF}".utf8))
         _ = try BucketPolicy(document: document, bucket: bucket)
+        // Every valid policy is public.
+        try requireUnblocked(.newPolicy)
         try store.setDocument(.policy, of: bucket, to: document)
         return .noContent
     }

@@ -126,12 +126,15 @@ extension S3Call {
         return stored == nil ? .noContent : S3Response()
     }
 
-    func fixedSetting(_ document: [UInt8]) throws -> S3Response {
-        if request.method == "GET" {
-            _ = try store.bucket(bucket)
-        } else {
-            _ = try store.configurableBucket(bucket)
-        }
-        return try FixedSetting.respond(to: request, document: document)
+    func bucketSetting() throws -> S3Response {
+        let setting = try BucketSetting(of: request)
+        _ = try store.bucket(bucket)
+        return try store.values(of: setting, in: bucket)?.response ?? setting.initialResponse()
+    }
+
+    func setBucketSetting(_ document: [UInt8]) throws -> S3Response {
+        let values = try SettingValues(try BucketSetting(of: request), document: document)
+        try store.setDocument(.setting(values.setting), of: bucket, to: values.stored(for: bucket))
+        return S3Response()
     }
 }

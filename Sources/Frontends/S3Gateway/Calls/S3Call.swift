@@ -57,6 +57,7 @@ struct S3Call {
         -> Step
     {
         try checkOwners()
+        try checkCannedACL(of: operation)
         return switch operation {
         case .listBuckets: .respond(try listBuckets())
         case .createBucket: .respond(try createBucket(document))
@@ -80,9 +81,11 @@ struct S3Call {
         case .getBucketLifecycle: .respond(try bucketLifecycle())
         case .putBucketLifecycle: .respond(try setBucketLifecycle(document))
         case .deleteBucketLifecycle: .respond(try setBucketLifecycle(nil))
-        case .getBucketVersioning, .getBucketEncryption, .getBucketSetting, .putBucketSetting,
-            .deleteBucketSetting:
-            .respond(try fixedSetting(document))
+        case .getBucketVersioning, .getBucketEncryption, .getBucketSetting:
+            .respond(try bucketSetting())
+        case .putBucketSetting: .respond(try setBucketSetting(document))
+        case .deleteBucketSetting:
+            .respond(try removeDocument(.setting(try BucketSetting(of: request))))
         case .listObjects: .respond(try listObjects())
         case .listObjectsV2: .respond(try listObjectsV2())
         case .listObjectVersions: .respond(try listVersions())

@@ -7,15 +7,31 @@ import Platform
 import S3Protocol
 
 /// A document in an extended attribute of a bucket.
-enum BucketDocument: String {
+enum BucketDocument {
     case tags, cors, policy, lifecycle
+    case setting(BucketSetting)
 
-    /// Whoever may write to a directory can set its `user` attributes. Only root can set those that
-    /// open or remove objects (G16).
-    var needsRoot: Bool { self == .policy || self == .lifecycle }
+    private var name: String {
+        switch self {
+        case .tags: "tags"
+        case .cors: "cors"
+        case .policy: "policy"
+        case .lifecycle: "lifecycle"
+        case .setting(let setting): setting.rawValue
+        }
+    }
+
+    /// Whoever may write to a directory can set its `user` attributes. Only root can set the
+    /// others, which can open, close or remove objects (G16).
+    var needsRoot: Bool {
+        switch self {
+        case .tags, .cors: false
+        case .policy, .lifecycle, .setting: true
+        }
+    }
     var attribute: [UInt8] {
         let prefix = needsRoot ? ExtendedAttribute.bucketRulePrefix : Array("user.martlet.s3.".utf8)
-        return prefix + rawValue.utf8
+        return prefix + name.utf8
     }
 }
 
@@ -136,6 +152,15 @@ extension ObjectStore {
         return policy.map { ($0, found.attributes) }
     }
 
+    func values(of setting: BucketSetting, in bucket: [UInt8]) throws -> SettingValues? {
+        let attribute = BucketDocument.setting(setting).attribute
+        let stored = try walk([], in: bucket, attribute: attribute).trail[0].value
+        return stored.flatMap { SettingValues(setting, stored: $0, of: bucket) }
+    }
+    func blocks(_ flag: PublicAccessBlock, in bucket: [UInt8]) throws -> Bool {
+        try values(of: .publicAccessBlock, in: bucket)?.has(flag) == true
+    }
+
     func configurableBucket(_ name: [UInt8]) throws -> Attributes {
         let bucket = try bucket(name).attributes
         guard scope.prefix == nil else { throw Self.outsideKey }
@@ -145,19 +170,28 @@ extension ObjectStore {
         return bucket
     }
 
-    /// Nil removes the document.
-    func setDocument(_ document: BucketDocument, of name: [UInt8], to value: [UInt8]?) throws {
-        let bucket = try configurableBucket(name)
-        let writer = document.needsRoot ? steward ?? fileSystem : fileSystem
+    private func writer(of document: BucketDocument) -> FileSystem {
+        document.needsRoot ? steward ?? fileSystem : fileSystem
+    }
+
+    /// Refuses a change that this gateway could make in no bucket.
+    func requireStorable(_ document: BucketDocument, _ value: [UInt8]?) throws {
         guard value?.count ?? 0 <= Limits.attributeValue else {
             throw S3Error(.messageTooLong, "The configuration is limited to 64 KiB.")
         }
-        if value == nil, try attribute(document.attribute, of: bucket.inode) == nil { return }
-        guard !document.needsRoot || writer.ownKey?.squashesRoot != true else {
+        guard !document.needsRoot || writer(of: document).ownKey?.squashesRoot != true else {
             throw S3Error(
                 .accessDenied,
                 "This needs a gateway with the cell key, or with a key that has --no-root-squash.")
         }
+    }
+
+    /// Nil removes the document.
+    func setDocument(_ document: BucketDocument, of name: [UInt8], to value: [UInt8]?) throws {
+        let bucket = try configurableBucket(name)
+        if value == nil, try attribute(document.attribute, of: bucket.inode) == nil { return }
+        try requireStorable(document, value)
+        let writer = self.writer(of: document)
         do {
             if let value {
                 try writer.setExtendedAttribute(bucket.inode, document.attribute, value, flags: [])

@@ -58,14 +58,15 @@ extension ObjectStore {
         try close(file, like: source.info.attributes)
     }
 
-    /// Lets the bucket's owner read the private file of another user, if the request asks for that.
-    /// A policy needs it too, because it lends the rights of that owner.
+    /// Lets the bucket's owner read the private file of another user, if the request or the
+    /// ownership control asks for that. A policy needs it too, because it lends the owner's rights.
     func admitOwner(to file: StoredFile, at location: ObjectLocation) throws {
         let (owner, path) = (location.trail[0].attributes.user, location.path)
         guard owner != caller.credentials.user, owner != 0, acl != .private,
             file.mode & 0o004 == 0, !file.hasAccessList,
             try acl == .bucketOwnerFullControl
                 || policy(of: path.bucket)?.policy.opens(path.key) == true
+                || values(of: .ownershipControls, in: path.bucket)?.enforcesOwner == true
         else { return }
         let list = AccessList(mode: file.mode, reader: owner)
         try fileSystem.setExtendedAttribute(

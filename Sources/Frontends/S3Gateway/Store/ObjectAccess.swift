@@ -27,21 +27,24 @@ extension Description {
 extension ObjectStore {
     var isAnonymous: Bool { caller.credentials == .anonymous }
 
-    /// The store as everybody sees it, if the bucket's policy opens a request; otherwise nil.
+    /// The store as everybody sees it, if the bucket's policy opens a request and no public access
+    /// block closes it (G21); otherwise nil.
     func publicView(of bucket: [UInt8], if opens: (BucketPolicy) -> Bool) throws -> ObjectStore? {
-        let found: (policy: BucketPolicy, bucket: Attributes)?
+        let owned: Attributes
         do {
-            found = try policy(of: bucket)
+            guard let found = try policy(of: bucket), opens(found.policy),
+                try !blocks(.existingPolicy, in: bucket)
+            else { return nil }
+            owned = found.bucket
         } catch is S3Error, FileError.accessDenied {
             // A caller without a key must not learn which buckets exist.
             return nil
         }
-        guard let found, opens(found.policy) else { return nil }
         var view = ObjectStore(fileSystem, as: .anonymous, scope: scope, names: names)
         (view.origin, view.snapshotRefusal) = (origin, BucketPolicy.closed)
         view.sponsor = CallerContext(
             fileSystem: fileSystem,
-            credentials: Credentials(user: found.bucket.user, group: found.bucket.group))
+            credentials: Credentials(user: owned.user, group: owned.group))
         return view
     }
 

@@ -4,6 +4,9 @@
 package enum CannedACL: String, Sendable {
     case `private`
     case bucketOwnerFullControl = "bucket-owner-full-control"
+
+    /// The values that would open something to everybody, or to all keys.
+    package static let publicNames = ["public-read", "public-read-write", "authenticated-read"]
 }
 
 package struct AccessGrants: Equatable, Sendable {
@@ -36,6 +39,18 @@ package struct AccessGrants: Equatable, Sendable {
 
     /// Whether the body of a PUT has exactly these grants.
     package func isStated(by document: [UInt8]) throws(S3Error) -> Bool {
+        let stated = try Self.read(document)
+        return Set(stated.grants) == Set(grants) && stated.owner ?? "\(owner)" == "\(owner)"
+    }
+
+    /// Whether the body of a PUT has a grant to everybody, or to all keys.
+    package static func arePublic(in document: [UInt8]) throws(S3Error) -> Bool {
+        try read(document).grants.contains { $0[0].hasPrefix(groups) }
+    }
+
+    private static func read(_ document: [UInt8]) throws(S3Error) -> (
+        owner: String?, grants: [[String]]
+    ) {
         let root = try XMLElement(document: document, root: "AccessControlPolicy")
         try root.allow("Owner", "AccessControlList")
         let stated = try root.require("AccessControlList").children.map { (grant) throws(S3Error) in
@@ -43,8 +58,7 @@ package struct AccessGrants: Equatable, Sendable {
             let name = grantee.first("ID") ?? grantee.first("URI")
             return [name?.string ?? "", try grant.require("Permission").string]
         }
-        return Set(stated) == Set(grants)
-            && root.first("Owner")?.first("ID")?.string ?? "\(owner)" == "\(owner)"
+        return (root.first("Owner")?.first("ID")?.string, stated)
     }
 
     package var response: S3Response {

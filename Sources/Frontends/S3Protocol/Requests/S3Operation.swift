@@ -27,7 +27,7 @@ package enum S3Operation: String, Sendable, CaseIterable {
     case putBucketLifecycle = "PutBucketLifecycleConfiguration"
     case deleteBucketLifecycle = "DeleteBucketLifecycle"
     case getBucketEncryption = "GetBucketEncryption"
-    /// These three stand for the other operations on a `FixedSetting`.
+    /// These three stand for the other operations on a `BucketSetting`.
     case getBucketSetting = "GetBucketSetting"
     case putBucketSetting = "PutBucketSetting"
     case deleteBucketSetting = "DeleteBucketSetting"
@@ -69,7 +69,7 @@ package enum S3Operation: String, Sendable, CaseIterable {
         "DELETE policy": .deleteBucketPolicy, "GET policyStatus": .getBucketPolicyStatus,
         "GET lifecycle": .getBucketLifecycle, "PUT lifecycle": .putBucketLifecycle,
         "DELETE lifecycle": .deleteBucketLifecycle, "GET encryption": .getBucketEncryption,
-    ].merging(FixedSetting.routes) { own, _ in own }
+    ].merging(BucketSetting.routes) { own, _ in own }
     private static let ofObjects: [String: S3Operation] = [
         "PUT": .putObject, "GET": .getObject, "HEAD": .headObject, "DELETE": .deleteObject,
         "GET attributes": .getObjectAttributes, "GET tagging": .getObjectTagging,
@@ -154,8 +154,7 @@ package enum S3Operation: String, Sendable, CaseIterable {
     private func isWithoutEffect(_ header: HTTPField) -> Bool {
         switch header.name {
         case "x-amz-acl":
-            ["public-read", "public-read-write", "authenticated-read", "bucket-owner-read"]
-                .contains(header.value)
+            CannedACL.publicNames.contains(header.value) || header.value == "bucket-owner-read"
         case "x-amz-storage-class", "x-amz-website-redirect-location": true
         default: false
         }
@@ -198,7 +197,7 @@ package enum S3Operation: String, Sendable, CaseIterable {
         case "acl": return header.value.isEmpty || CannedACL(rawValue: header.value) != nil
         case "storage-class": return header.value == "STANDARD" || header.value.isEmpty
         case "bucket-object-lock-enabled": return header.value.lowercased() == "false"
-        case "object-ownership": return FixedSetting.ownerships.contains(header.value)
+        case "object-ownership": return BucketSetting.ownerships.contains(header.value)
         case "tagging": return creates
         case "metadata-directive", "tagging-directive": return creates || self == .uploadPartCopy
         case "copy-source", "copy-source-if-match", "copy-source-if-none-match",

@@ -274,7 +274,7 @@ package struct Signature: Sendable {
     private static let subresources = Set(
         ("acl cors delete lifecycle location partNumber policy tagging uploadId uploads versionId "
             + "versioning versions accelerate logging notification object-lock replication "
-            + "requestPayment website").items(separatedBy: " "))
+            + "requestPayment website ownershipControls publicAccessBlock").items(separatedBy: " "))
 
     /// The texts that a client may have signed. The path of a bucket may end in a slash.
     private static func version2Texts(of request: S3Request, _ expires: String) -> [[UInt8]] {
