@@ -34,14 +34,20 @@ extension S3Call {
 
     func createBucket(_ document: [UInt8]) throws -> S3Response {
         var location: [UInt8] = []
+        var settings: [(document: BucketDocument, value: [UInt8]?)] = []
         if !document.isEmpty {
             let root = try XMLElement(document: document, root: "CreateBucketConfiguration")
-            if root.first("Tags")?.children.isEmpty == false {
-                throw S3Error.unsupported("Tagging within CreateBucket")
-            }
-            try root.allow("LocationConstraint", "Tags")
+            try root.allowOnce("LocationConstraint", "Tags")
             location = root.first("LocationConstraint")?.text ?? []
+            if let list = root.first("Tags"), !list.children.isEmpty {
+                let tags = try TagSet(list: list, limit: TagSet.bucketLimit)
+                settings.append((document: .tags, value: tags.response.body))
+            }
         }
+        if let values = SettingValues(ownershipOf: request) {
+            settings.append((document: .setting(values.setting), value: values.stored(for: bucket)))
+        }
+        for setting in settings { try store.requireStorable(setting.document, setting.value) }
         guard location.count <= StoredRecord.locationLength else {
             throw S3Error(.invalidArgument, "The name of a region is limited to 64 bytes.")
         }
@@ -50,6 +56,10 @@ extension S3Call {
         guard
             try store.createBucket(bucket, location: region) || ["", Self.region].contains(region)
         else { throw S3Error(.bucketAlreadyOwned, "The bucket exists already, and is yours.") }
+        // A repetition sets them too, because its first attempt may have ended here.
+        for setting in settings {
+            try store.setDocument(setting.document, of: bucket, to: setting.value)
+        }
         let path = String(utf8: bucket.percentEncoded(keepingSlash: false))
         return S3Response(headers: [HTTPField("location", "/" + path)])
     }

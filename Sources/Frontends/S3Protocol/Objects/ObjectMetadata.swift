@@ -39,6 +39,10 @@ package struct TagSet: Hashable, Sendable {
 
     package init(document: [UInt8], limit: Int) throws(S3Error) {
         let set = try XMLElement(document: document, root: "Tagging").require("TagSet")
+        try self.init(list: set, limit: limit)
+    }
+
+    package init(list set: XMLElement, limit: Int) throws(S3Error) {
         try set.allow("Tag")
         let tags = try set.children.map { (tag) throws(S3Error) in
             Tag(key: try tag.require("Key").text, value: tag.first("Value")?.text ?? [])

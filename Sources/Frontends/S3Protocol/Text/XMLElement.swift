@@ -54,7 +54,7 @@ package struct XMLElement: Sendable {
         return value
     }
     /// Refuses text beside the children, other children, and repetitions of all but `repeated`.
-    func allowOnce(_ names: String..., repeated: String? = nil) throws(S3Error) {
+    package func allowOnce(_ names: String..., repeated: String? = nil) throws(S3Error) {
         try allow(names + [repeated].compactMap(\.self))
         guard text.allSatisfy({ $0 <= 0x20 }) else { throw Self.malformed("\(name) has text") }
         if let twice = names.first(where: { all($0).count > 1 }) {
