@@ -130,10 +130,12 @@ extension S3Call {
     }
 
     func setBucketLifecycle(_ document: [UInt8]?) throws -> S3Response {
-        let stored = try document.map { try LifecycleRules(document: $0).stored(for: bucket) }
+        let rules = try document.map { try LifecycleRules(of: request, document: $0) }
+        let stored = rules?.stored(for: bucket)
         try store.setDocument(.lifecycle, of: bucket, to: stored)
         lifecycle.note(stored, of: bucket)
-        return stored == nil ? .noContent : S3Response()
+        guard let rules else { return .noContent }
+        return S3Response(headers: [rules.transitionSize])
     }
 
     func bucketSetting() throws -> S3Response {

@@ -21,8 +21,17 @@ package struct LifecycleRules: Sendable {
     /// Tests shorten it.
     package static let day = Interval.seconds(86_400)
 
+    private static let sizeHeader = "x-amz-transition-default-minimum-object-size"
+    private static let (fixedSize, varyingSize) = (
+        "all_storage_classes_128K", "varies_by_storage_class"
+    )
+    /// A comment, so that gateways of release 0.3.0 still read the rules.
+    private static let varyingMark: [UInt8] = Array("<!--\(varyingSize)-->".utf8)
+
     private var rules: [Rule] = []
     private let day: Interval
+    /// The value of `sizeHeader`. No rule has a transition, but clients wait until a GET shows it.
+    private var sizeVaries = false
 
     /// Nil if the rules are invalid, or belong to another bucket. A copy or a clone of a bucket has
     /// its attributes, but must not lose its files (G16).
@@ -31,8 +40,23 @@ package struct LifecycleRules: Sendable {
             let rules = try? Self(document: Array(document), day: day)
         else { return nil }
         self = rules
+        sizeVaries = document.suffix(Self.varyingMark.count).elementsEqual(Self.varyingMark)
     }
-    package func stored(for bucket: [UInt8]) -> [UInt8] { bucket + [.slash] + response.body }
+    package func stored(for bucket: [UInt8]) -> [UInt8] {
+        let stored: [UInt8] = bucket + [.slash] + response.body
+        return sizeVaries ? stored + Self.varyingMark : stored
+    }
+
+    package init(of request: S3Request, document: [UInt8]) throws(S3Error) {
+        try self.init(document: document)
+        let size = request[Self.sizeHeader] ?? ""
+        guard ["", Self.fixedSize, Self.varyingSize].contains(size) else {
+            throw S3Error(
+                .invalidArgument,
+                "\(Self.sizeHeader) must be \(Self.fixedSize) or \(Self.varyingSize).")
+        }
+        sizeVaries = size == Self.varyingSize
+    }
 
     package init(document: [UInt8], day: Interval = day) throws(S3Error) {
         self.day = day
@@ -135,6 +159,11 @@ package struct LifecycleRules: Sendable {
         return days
     }
 
+    /// The responses to both a PUT and a GET have it.
+    package var transitionSize: HTTPField {
+        HTTPField(Self.sizeHeader, sizeVaries ? Self.varyingSize : Self.fixedSize)
+    }
+
     /// The rules as they were given, each with an ID.
     package var response: S3Response {
         // The names of all elements have been checked, so they are safe as markup.
@@ -143,7 +172,7 @@ package struct LifecycleRules: Sendable {
             xml.element(element.name) { xml in for child in element.children { write(child, &xml) }
             }
         }
-        return S3Response(document: "LifecycleConfiguration") { xml in
+        var result = S3Response(document: "LifecycleConfiguration") { xml in
             for rule in rules {
                 xml.element("Rule") { xml in
                     xml.add("ID", rule.id)
@@ -153,6 +182,8 @@ package struct LifecycleRules: Sendable {
                 }
             }
         }
+        result.headers.append(transitionSize)
+        return result
     }
 
     // MARK: Effects
