@@ -159,6 +159,21 @@ private let lifecycle = """
         #expect(!rules.aborts(upload, of: "logs/a".bytes, now: end))
     }
 
+    @Test("The minimum size for transitions is stored with the rules (G21)")
+    func transitionSize() throws {
+        let name = "x-amz-transition-default-minimum-object-size"
+        func shown(after value: String) throws -> String? {
+            let request = try S3Request(
+                method: "PUT", target: "/b?lifecycle", headers: [HTTPField(name, value)])
+            let rules = try LifecycleRules(of: request, document: lifecycle.bytes)
+            let found = LifecycleRules(stored: rules.stored(for: "b".bytes), of: "b".bytes)
+            return found?.response.headers.first { $0.name == name }?.value
+        }
+        #expect(try shown(after: "") == "all_storage_classes_128K")
+        #expect(try shown(after: "varies_by_storage_class") == "varies_by_storage_class")
+        #expect(refusal { _ = try shown(after: "1") } == .invalidArgument)
+    }
+
     @Test("A filter that could be misread is refused (G3)")
     func refusals() {
         let changes: [(String, String, S3Error.Code)] = [

@@ -65,6 +65,15 @@ private let published = [
         }
     }
 
+    @Test("A URL of version 2 cannot be turned to a setting of its bucket")
+    func unsignedSettings() {
+        for name in ["policy", "publicAccessBlock", "ownershipControls"] {
+            var longer = versionTwoURL
+            longer.target += "&" + name
+            #expect(refusal { _ = try longer.verify() } == .signatureMismatch, "\(name)")
+        }
+    }
+
     @Test("A header is valid for 15 minutes either way, and a URL until it expires")
     func times() {
         let cases: [(Example, Int64, S3Error.Code?)] = [
