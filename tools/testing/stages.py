@@ -45,6 +45,8 @@ S3_CLIENTS = "install_python s3-clients 'boto3~=1.45.9' 'awscli~=1.46.3'"
 DELTA = f"{S3_CLIENTS} 'deltalake~=1.7.0'"
 # Version 2 of the AWS CLI is not a package for pip.
 AWS_CLI_2 = "install_conda awscli-2 'awscli>=2.36,<3'"
+OPENTOFU = "install_conda opentofu 'opentofu>=1.11,<2'"
+AWS_PROVIDER = "install_conda aws-provider 'terraform-provider-aws>=6.46,<7'"
 # The tests of the mutants' copy look for the clients in that copy.
 MUTANT_CLIENTS = f"""{S3_CLIENTS}
     mkdir -p .build/mutants/.build && ln -sfT ../../s3-clients .build/mutants/.build/s3-clients"""
@@ -266,7 +268,7 @@ def table(tree: Tree) -> list[Stage]:
             "the S3 gateway with real clients, kills and stalled connections",
             tuple(at_full_length(is_s3)),
             needs=(*cells, machine.micromamba),
-            installs=(DELTA, AWS_CLI_2),
+            installs=(DELTA, AWS_CLI_2, OPENTOFU, AWS_PROVIDER),
         ),
         Stage("page", "the status page in Chromium", tuple(page()), installs=(BROWSER,)),
         Stage(

@@ -54,6 +54,9 @@ private func check(_ cases: String..., options: [String] = []) throws {
     @Test("AWS CLI 2 uploads, copies and moves objects", .enabled(if: Scenario.isFull))
     func currentCLI() throws { try check("clients.awscli_2") }
 
-    @Test("Public reading, POST forms and lifecycle rules work")
-    func web() throws { try check("public", "forms", "lifecycle") }
+    @Test("Terraform's AWS provider manages buckets", .enabled(if: Scenario.isFull))
+    func terraform() throws { try check("settings.terraform") }
+
+    @Test("Public reading, POST forms, lifecycle rules and the other settings work")
+    func web() throws { try check("public", "forms", "lifecycle", "settings") }
 }

@@ -376,6 +376,10 @@ def gateway_with_client_key(stage):
     with stage.gateway("--key", file, root="/") as gateway:
         Client(gateway.port, key)("PUT", bucket / "a", b"content").ok()
         refused(Client(gateway.port, stage.key)("GET", bucket / "a"), 403, "InvalidAccessKeyId")
+        # This gateway cannot store the setting, and so creates no bucket (G16).
+        owned = {"x-amz-object-ownership": "BucketOwnerEnforced"}
+        refused(Client(gateway.port, key)("PUT", "/owned", headers=owned), *DENIED)
+        assert not (stage.files / "owned").exists()
     equal(bucket.files(), {"a": b"content"})
     # The S3 secret is not the secret of the key file.
     assert key.secret_key not in file.read_text() + (CELL / "cell.key").read_text()

@@ -13,6 +13,7 @@ from stage import (
     MIB,
     OWNER,
     UPLOADS,
+    block_access,
     equal,
     eventually,
     martlet,
@@ -208,13 +209,8 @@ def already_in_effect(stage):
         s3("DELETE", bucket.path, query={setting: ""}).ok()
         refused(s3("GET", bucket.path, query={setting: ""}), 404)
     refused(s3("GET", bucket.path, query={"object-lock": ""}), 404)
-    for setting, text, on, off in [
-        ("versioning", "<VersioningConfiguration><Status>{}</Status>", "Enabled", "Suspended"),
-        ("publicAccessBlock", "<PublicAccessBlockConfiguration><A>{}</A>", "true", "false"),
-    ]:
-        document = text + "</" + text[1 : text.index(">") + 1]
-        refused(s3("PUT", bucket.path, document.format(on).encode(), {setting: ""}), 501)
-        s3("PUT", bucket.path, document.format(off).encode(), {setting: ""}).ok()
+    versions = b"<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>"
+    refused(s3("PUT", bucket.path, versions, {"versioning": ""}), 501)
     s3("PUT", bucket.path, headers={"x-amz-object-ownership": "BucketOwnerEnforced"}).ok()
     s3("PUT", bucket / "d/x", headers={"x-amz-expected-bucket-owner": str(OWNER)}).ok()
     refused(s3("DELETE", bucket / "d/x", headers={"x-amz-expected-bucket-owner": "7"}), 403)
@@ -248,6 +244,9 @@ def lenient(stage):
     with stage.gateway("--lenient") as gateway:
         s3 = Client(gateway.port, stage.key)
         s3("PUT", bucket / "/a", b"content", headers=headers).ok()
+        block_access(s3, bucket, "BlockPublicAcls").ok()
+        refused(s3("PUT", bucket / "b", headers=public), 403, "AccessDenied")
+        block_access(s3, bucket).ok()
         equal((s3.keys(bucket.path, {"prefix": "/"}), bucket.files()), (["a"], {"a": b"content"}))
         refused(s3.send(s3.unsigned("GET", bucket / "a")), 403)
         post_delete(s3, bucket, delete_document("/a")).ok()

@@ -201,6 +201,13 @@ def open_bucket(client, bucket, prefix="", lists=True):
     return client("PUT", bucket.path, document, {"policy": ""})
 
 
+def block_access(client, bucket, *flags):
+    """Sets a public access block in which only these flags are true."""
+    body = "".join(f"<{flag}>true</{flag}>" for flag in flags)
+    document = f"<PublicAccessBlockConfiguration>{body}</PublicAccessBlockConfiguration>"
+    return client("PUT", bucket.path, document.encode(), {"publicAccessBlock": ""})
+
+
 def peak_memory(gateway):
     status = Path(f"/proc/{gateway.process.pid}/status").read_text()
     return int(re.search(r"VmHWM:\s*(\d+)", status)[1]) << 10
