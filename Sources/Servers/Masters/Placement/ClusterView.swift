@@ -121,6 +121,8 @@ package struct ClusterView: Hashable, Sendable {
     package let servers: [Server]
     package let disks: [Disk]
     package private(set) var sets: [OpenSet] = []
+    /// The room of the open set that has the most.
+    package private(set) var mostRoom: UInt64 = 0
     /// One for each element of `disks`.
     private(set) var sites: [Site] = []
     /// The used share of the capacity of all disks that have not failed, 0 to 100.
@@ -183,8 +185,24 @@ package struct ClusterView: Hashable, Sendable {
         sets = new.sorted { $0.set < $1.set }
         precondition(Self.isStrict(sets, \.set), "a set is in the view once")
         for index in sites.indices { sites[index].primaries = 0 }
-        for set in sets { countPrimary(set.primary) }
+        mostRoom = 0
+        for set in sets {
+            countPrimary(set.primary)
+            mostRoom = max(mostRoom, room(on: set.members))
+        }
     }
+
+    /// The bytes that a set on these disks can still take.
+    package func room(on members: [DiskID]) -> UInt64 {
+        members.reduce(UInt64.max) { min($0, disk($1)?.free ?? 0) }
+    }
+
+    /// The room that suffices for a new chunk: its own, that of the chunks which its file allocates
+    /// `ahead` of it, and that of three more, which other writers may fill before the next report.
+    package static func safeRoom(ahead: Int) -> UInt64 { UInt64((4 + ahead) * Limits.chunk) }
+
+    /// The room that the set of a new chunk must have (C40).
+    func neededRoom(ahead: Int) -> UInt64 { min(Self.safeRoom(ahead: ahead), mostRoom / 2) }
 
     /// Counts one more open set for a primary, so that the next new set prefers another.
     package mutating func countPrimary(_ id: DiskID) {

@@ -210,12 +210,13 @@ package struct Supervisor: Sendable {
     /// the same primary as `neighbour` is preferred while all links work.
     package mutating func chooseSet(
         of setClass: SetClass, avoiding: Set<ServerID>, near neighbour: SetID? = nil,
-        _ context: inout MasterContext
+        ahead: Int = 0, excluded: DiskID? = nil, _ context: inout MasterContext
     ) -> SetID? {
         let goal = context.goal.overridden(by: setClass.goal)
         guard
             let choice = cluster.views.chooseSet(
-                of: setClass, for: goal, avoiding: avoiding, random: &context.random)
+                of: setClass, for: goal, avoiding: avoiding, ahead: ahead, excluded: excluded,
+                random: &context.random)
         else { return nil }
         if !avoiding.isEmpty { movePrimary(of: choice.set, awayFrom: avoiding, &context) }
         guard let neighbour, avoiding.isEmpty, let view = cluster.views[setClass],

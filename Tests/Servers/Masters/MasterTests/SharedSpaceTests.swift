@@ -78,4 +78,25 @@ import Wire
         #expect(status.servers[0].connections == ConnectionCounts(badFrames: 3, refused: 4))
         #expect(status.masters[0].connections == ConnectionCounts())
     }
+
+    @Test("If every open set has a disk with little room, one without it is opened (C40)")
+    func roomySet() throws {
+        let group = MasterGroup(masters: 1, servers: 6)
+        group.run(milliseconds: 1_000)
+        let session = try #require(group.openSession(1))
+        // Only one of twenty choices of disks has none of these three.
+        for index in 0..<3 { group.servers[index].used = 100 * gib - gib / 8 }
+        group.run(milliseconds: 3_000)
+        let sets = try #require(group.status()).sets.total
+        let file = try #require(group.create(session, 1, "file"))
+        let reply = group.change(session, 2, .allocate(file.inode, first: 0, count: 16))
+        guard case .layout(let layout) = reply else {
+            Issue.record("\(reply as Any)")
+            return
+        }
+        let disks = Set(layout.sets.flatMap(\.configuration.members))
+        #expect(disks == Set(group.servers[3...].map(\.disk)))
+        group.run(milliseconds: 1_000)
+        #expect(try #require(group.status()).sets.total == sets)
+    }
 }

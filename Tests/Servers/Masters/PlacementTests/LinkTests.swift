@@ -80,4 +80,27 @@ private func server(_ number: Int) -> ServerID { ServerID(rawValue: UInt64(numbe
         #expect(chosen(used: [250, 250, 250, 250], sets: [[0], [1], [2], [3]]) > 200)
         #expect(chosen(used: [250, 100], sets: [[0, 1]]) == 1_000)
     }
+
+    @Test("A new chunk avoids a small disk, even an empty one, while other sets have room (C40)")
+    func room() {
+        func count(_ small: UInt64, ahead: Int = 0, excluded: DiskID? = nil) -> Int {
+            let disks: [ClusterView.Disk] = [small << 20, 1 << 40].enumerated().map { index, size in
+                ClusterView.Disk(
+                    id: DiskID(rawValue: UInt64(index)), server: ServerID(rawValue: UInt64(index)),
+                    capacity: size, used: 0)
+            }
+            let cell = smallCell(used: [0, 0], sets: Array(repeating: [0], count: 63) + [[1]])
+            let view = ClusterView(servers: cell.servers, disks: disks, sets: cell.sets)
+            var random = SeededRandom(seed: 1)
+            return (0..<200).count { _ in
+                let choice = PlacementPolicy.chooseSet(
+                    for: 1, in: view, ahead: ahead, excluded: excluded, random: &random)
+                return choice?.set.rawValue != 63
+            }
+        }
+        #expect(count(200) == 0)
+        #expect(count(500) > 100)
+        #expect(count(500, ahead: 8) == 0)
+        #expect(count(500, excluded: DiskID(rawValue: 0)) == 0)
+    }
 }

@@ -145,7 +145,9 @@ extension Leader {
         case .allocate(let file, let first, let wanted):
             var sets: [SetID] = []
             for _ in wanted.prefix(Limits.chunksPerAllocation) {
-                guard let set = chooseSet(file, session, &context) else { return nil }
+                guard let set = chooseSet(file, ahead: sets.count, session, &context) else {
+                    return nil
+                }
                 sets.append(set)
             }
             change = .allocate(file, first: first, sets: sets)
@@ -168,14 +170,15 @@ extension Leader {
     /// Chooses a replica set for a new chunk. The set has the class of the inode's volume.
     /// Primaries that the client cannot reach are avoided.
     private mutating func chooseSet(
-        _ inode: InodeID, near neighbour: SetID? = nil, _ session: SessionID,
+        _ inode: InodeID, near neighbour: SetID? = nil, ahead: Int = 0, _ session: SessionID,
         _ context: inout MasterContext
     )
         -> SetID?
     {
         supervisor.chooseSet(
             of: context.metadata.tree.setClass(of: inode),
-            avoiding: sessions.reports.unreachable(from: session), near: neighbour, &context)
+            avoiding: sessions.reports.unreachable(from: session), near: neighbour, ahead: ahead,
+            &context)
     }
 
     // MARK: Completing

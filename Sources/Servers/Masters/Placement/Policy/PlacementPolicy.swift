@@ -12,6 +12,7 @@
 //  5. A disk with `Copysets.usual` copysets gets another one only if none of them can be used
 //     without breaking one of the rules above, or as a second repair target (decision 0045).
 //  6. A set's medium counts less than separate hosts, and more than separate racks (E18).
+//  7. A new chunk goes to a set without safe room only if no other has twice its room (C40).
 
 package import Base
 
@@ -211,11 +212,16 @@ package enum PlacementPolicy {
     /// The set of a new chunk: an open one with room, all of whose members take chunks,
     /// with `goal` members unless all such sets are smaller; nil if there is none. Its primary
     /// is on one of the servers in `avoiding` only if that is true of every such set.
+    /// `ahead` counts the earlier chunks of its allocation. The disk `excluded` is never a member.
     package static func chooseSet(
-        for goal: Redundancy, in view: ClusterView, avoiding: Set<ServerID> = [],
-        random: inout SeededRandom
+        for goal: Redundancy, in view: ClusterView, avoiding: Set<ServerID> = [], ahead: Int = 0,
+        excluded: DiskID? = nil, random: inout SeededRandom
     ) -> SetChoice? {
         guard !view.sets.isEmpty else { return nil }
+        func judge(_ set: ClusterView.OpenSet) -> SetReason? {
+            if let excluded, set.members.contains(excluded) { return nil }
+            return assess(set, goal, view)
+        }
         func isReachable(_ set: ClusterView.OpenSet) -> Bool {
             if avoiding.isEmpty, view.links.isIntact { return true }
             guard let server = view.disk(set.primary)?.server else { return false }
@@ -224,7 +230,7 @@ package enum PlacementPolicy {
         func draw(_ random: inout SeededRandom) -> SetReason? {
             let set = view.sets[random.below(view.sets.count)]
             guard isReachable(set), !goal.isShort(set.members.count) else { return nil }
-            return assess(set, goal, view).flatMap { $0.isSlow ? nil : $0 }
+            return judge(set).flatMap { $0.isSlow ? nil : $0 }
         }
         var (first, second) = (SetReason?.none, SetReason?.none)
         // If most sets are usable, a few draws replace a scan of all sets.
@@ -237,9 +243,7 @@ package enum PlacementPolicy {
             first = reason
         }
         if case .none = first {
-            let usable = view.sets.compactMap { set in
-                assess(set, goal, view).map { (set: set, reason: $0) }
-            }
+            let usable = view.sets.compactMap { set in judge(set).map { (set: set, reason: $0) } }
             let best = goal.limited(to: usable.map(\.reason.members).max() ?? 0)
             let largest = usable.filter { !best.isShort($0.reason.members) }
                 .preferring { isReachable($0.set) }.map(\.reason).preferring { !$0.isSlow }
@@ -256,9 +260,15 @@ package enum PlacementPolicy {
         {
             best = other
         }
-        // A chunk cannot change its set, so its writes fail once one member is full.
-        for _ in 0..<redraws where best.isFillingEarly {
-            if let next = draw(&random), !next.isFillingEarly { best = next }
+        // A chunk with data cannot change its set, so its writes fail once one member is full.
+        let (room, size) = (view.neededRoom(ahead: ahead), best.members)
+        for _ in 0..<redraws where best.isFillingEarly || best.room < room {
+            if let next = draw(&random), !next.isFillingEarly, next.room >= room { best = next }
+        }
+        if best.room < room {
+            let roomy: [SetReason] = view.sets.filter(isReachable).compactMap(judge)
+                .filter { $0.room >= room && $0.members >= size }.preferring { !$0.isSlow }
+            if !roomy.isEmpty { best = roomy[random.below(roomy.count)] }
         }
         let rejected = best.set == other.set ? first.set : other.set
         best.preferredTo = rejected == best.set ? nil : rejected
@@ -270,7 +280,9 @@ package enum PlacementPolicy {
     package static func alternative(
         to choice: SetChoice, ledBy primary: DiskID, for goal: Redundancy, in view: ClusterView
     ) -> SetID? {
-        view.sets.filter { $0.primary == primary }.compactMap { assess($0, goal, view) }.filter {
+        let room = min(view.neededRoom(ahead: 0), choice.reason.room)
+        let led = view.sets.filter { $0.primary == primary }.compactMap { assess($0, goal, view) }
+        return led.filter { $0.room >= room }.filter {
             !$0.isSlow && $0.members >= choice.reason.members
                 && (!$0.isFillingEarly || choice.reason.isFillingEarly)
                 && $0.usedPercent <= choice.reason.usedPercent + 10
@@ -294,6 +306,7 @@ package enum PlacementPolicy {
             reason.usedPercent = max(reason.usedPercent, percent)
             reason.lowestPercent = min(reason.lowestPercent, percent)
             reason.loadClass = max(reason.loadClass, disk.loadClass)
+            reason.room = min(reason.room, disk.free)
             if view.isSlow(disk) { reason.isSlow = true }
             if view.isFillingEarly(disk) { reason.isFillingEarly = true }
         }

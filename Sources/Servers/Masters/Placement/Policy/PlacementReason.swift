@@ -81,6 +81,8 @@ package struct SetReason: Hashable, Sendable, CustomStringConvertible {
     package var isSlow = false
     /// A member will be full well before the cell is.
     var isFillingEarly = false
+    /// The free bytes of the member that has the fewest.
+    var room = UInt64.max
     /// The other set of the draw, if it was another one.
     package var preferredTo: SetID?
 

@@ -34,11 +34,13 @@ struct PlacementViews: Sendable {
 
     /// Chooses the set of a new chunk. The subscript would retain each table of the cell's view.
     @inline(never) func chooseSet(
-        of setClass: SetClass, for goal: Redundancy, avoiding: Set<ServerID>,
-        random: inout SeededRandom
+        of setClass: SetClass, for goal: Redundancy, avoiding: Set<ServerID>, ahead: Int,
+        excluded: DiskID?, random: inout SeededRandom
     ) -> SetChoice? {
         func choose(in view: ClusterView) -> SetChoice? {
-            PlacementPolicy.chooseSet(for: goal, in: view, avoiding: avoiding, random: &random)
+            PlacementPolicy.chooseSet(
+                for: goal, in: view, avoiding: avoiding, ahead: ahead, excluded: excluded,
+                random: &random)
         }
         return setClass == .cell ? choose(in: cell) : volumes[setClass].flatMap(choose)
     }

@@ -6,6 +6,7 @@
 //     reopening it changes nothing for its replicas.
 //  3. If every open set has a slow disk, a set without one is opened, so that new chunks can avoid
 //     the disk. Failure domains, media and links outrank speed, so they can exclude such a set.
+//  4. Likewise, if no open set has safe room, one with more than twice the room is opened (C40).
 
 import Base
 import MasterState
@@ -83,6 +84,7 @@ struct SetAllocator: Sendable {
         // Tiny sets fill up between two reports, so more of them are kept open.
         let wanted = context.options.setSize < 1 << 20 ? Self.setsPerRound : Limits.openSetsPerDisk
         let disks = Self.eligibleDisks(in: view, goal, cluster, context)
+        if openRoomySet(of: setClass, among: disks, &view, &cluster, &context) { return }
         let lacksFastSet = Self.lacksFastSet(of: setClass, view, cluster.sets)
         guard
             lacksFastSet || setClass != .cell || !view.links.isIntact
@@ -118,6 +120,43 @@ struct SetAllocator: Sendable {
             let members = openSet(like: choice, on: disk, scope, &view, &cluster, &context)
             for member in members { counts[member, default: 0] += 1 }
         }
+    }
+
+    /// Opens the set of invariant 4. Returns false if none is needed, or none is possible.
+    private mutating func openRoomySet(
+        of setClass: SetClass, among disks: [ClusterView.Disk], _ view: inout ClusterView,
+        _ cluster: inout LiveCluster, _ context: inout MasterContext
+    ) -> Bool {
+        guard view.mostRoom < ClusterView.safeRoom(ahead: Limits.chunksPerAllocation),
+            let size = view.sets.first?.members.count
+        else { return false }
+        let room = Self.mostRoom(of: setClass, size: size, view, cluster.sets)
+        let roomy = disks.filter { $0.free / 2 > room && $0.has(setClass.medium) }
+        guard roomy.count >= size, let disk = roomy.max(by: { $0.free < $1.free })?.id else {
+            return false
+        }
+        let goal = context.goal.overridden(by: setClass.goal)
+        let scope = Scope(setClass: setClass, goal: goal, allowed: Set(roomy.map(\.id)))
+        let whole = Scope(setClass: setClass, goal: goal, allowed: Set(disks.map(\.id)))
+        guard let choice = scope.chooseMembers(including: disk, view, cluster, &context),
+            let model = whole.chooseMembers(including: disk, view, cluster, &context),
+            choice.members.count >= size,
+            PlacementPolicy.isAsGood(choice.members, as: model.members, in: view)
+        else { return false }
+        openSet(like: choice, on: disk, scope, &view, &cluster, &context)
+        return true
+    }
+
+    /// The most room of an open set with at least `size` members, even if it does not serve yet.
+    private static func mostRoom(
+        of setClass: SetClass, size: Int, _ view: ClusterView, _ sets: SetTable
+    ) -> UInt64 {
+        var room = view.mostRoom
+        view.forEachOpenSet(in: sets, of: setClass) { state in
+            let members = state.configuration.members
+            if members.count >= size { room = max(room, view.room(on: members)) }
+        }
+        return room
     }
 
     /// Reopens a set of the disk that is as good as `choice`, or else creates the chosen set.
