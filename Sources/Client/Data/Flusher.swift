@@ -327,8 +327,8 @@ package final class Flusher: Sendable {
     private enum Step {
         case send([FileBlock])
         case restore
-        /// The session has ended.
-        case ended
+        /// The session has ended, or another thread has restored the writes.
+        case repeated
         case arrived
     }
 
@@ -338,18 +338,24 @@ package final class Flusher: Sendable {
     ) throws(FileError) -> Bool {
         while true {
             let step = try node.wait(deadline) { state -> Step? in
-                if state.session.isDead { return .ended }
+                if state.session.isDead || state.buffer.wasRestored(through: last) {
+                    return .repeated
+                }
                 let ready = state.buffer.takeReady()
                 if !ready.isEmpty { return .send(ready) }
-                if state.buffer.isStranded, !state.buffer.hasOpenFlights { return .restore }
-                return state.buffer.isPending(through: last) ? nil : .arrived
+                if state.buffer.isStranded { return state.buffer.hasOpenFlights ? nil : .restore }
+                // The move of a chunk discards acknowledged data (K60).
+                if state.writes.isMoving { return nil }
+                if state.buffer.isPending(through: last) { return nil }
+                state.buffer.markArrived(through: last)
+                return .arrived
             }
             switch step {
             case .send(let blocks): try writer.send(blocks, of: node, deadline)
             case .restore:
                 try restore(node, deadline)
                 return false
-            case .ended: return false
+            case .repeated: return false
             case .arrived: return true
             }
         }
@@ -502,7 +508,8 @@ package final class Flusher: Sendable {
             guard error == .stale else { throw error }
             return node.abandonMissing()
         }
-        if node.inspect({ $0.map.truncation }) == before {
+        let isMoved = node.note { $0.writes.takeMove() }
+        if !isMoved, node.inspect({ $0.map.truncation }) == before {
             // The chunk server has learned of the truncation before this client.
             try deadline.pause(Limits.retryFirst * 5)
         }

@@ -215,6 +215,21 @@ struct InodeState {
         return shown
     }
 
+    /// Whether no call has reported data in this chunk or a later one as stored (K60).
+    func isNew(chunk: UInt32) -> Bool {
+        max(attributes.size, buffer.arrivedEnd) <= FileBlock(chunk: chunk, block: 0).offset
+    }
+    /// Applies the reply to a reallocation. The buffered writes stay what they were.
+    mutating func adoptMove(_ new: Attributes, _ layout: Layout) {
+        let (seen, kept) = (validity.changedAt, writes)
+        let isSame = isContent(of: new)
+        adopt(new, layout, chunks: 1)
+        guard isSame else { return }
+        validity.disregardChanges(since: seen)
+        writes = kept
+        if buffer.isStranded { writes.noteMove() }
+    }
+
     /// Applies a layout that came without attributes.
     mutating func learn(_ layout: Layout, first: UInt32, count: UInt32) {
         let before = map.truncation

@@ -6,6 +6,8 @@
 //  in flight   done                                finished; its extents are acknowledged
 //  in flight   outdated, no space, invalid         finished with that result; a request for
 //                                                  several chunks is resent for each chunk
+//  in flight   no space for a new chunk            waiting for the chunk's move: finished as
+//                                                  outdated, or else treated as other data
 //  any         its session ends                    finished as outdated; the file resumes later
 //  in flight   not primary, stale epoch, unknown   waiting for the set's new location
 //  any         no valid permit                     waiting for the masters: a new permit, or
@@ -105,6 +107,10 @@ final class WriteQueues: Sendable {
         var needsRoute = false
         /// The last attempt found a disk full.
         var needsSpace = false
+        /// Its chunk is to move to another set (K60).
+        var needsMove = false
+        /// Such a move has failed.
+        var isUnmovable = false
         /// A separate fill has replaced that of the jobs.
         var isFilled = false
         var fill: OverlayWrite.Fill? { isFilled ? nil : jobs[0].fill }
@@ -171,7 +177,7 @@ final class WriteQueues: Sendable {
         /// The first sequence number of a new queue.
         var nextSequence = RequestNumber(rawValue: 1)
         var waiting: [(due: Instant, request: Request)] = []
-        /// The requests that need a separate fill. Nil until the thread for them is started.
+        /// The requests that need a separate fill or a move. Nil until their thread is started.
         var unfilled: [Request]?
         var isClosed = false
 
@@ -317,7 +323,7 @@ final class WriteQueues: Sendable {
             finish(request, .done)
         case .outdated: refuse(request, .outdated)
         case .damaged where request.fill != nil, .invalid where request.fill != nil:
-            awaitFill(request)
+            handOver(request)
         case .invalid:
             clientLog.error("set \(request.key.set): a write was refused as invalid")
             refuse(request, .failed(.io))
@@ -326,7 +332,7 @@ final class WriteQueues: Sendable {
             wait(request, needsRoute: true)
         case .noSpace:
             request.needsSpace = true
-            wait(request, needsRoute: false, hasFailed: false)
+            awaitSpace(request)
         case .fenced: finish(request, .outdated)
         case .notPrimary, .staleEpoch, .unknownSet: wait(request, needsRoute: true)
         case .notServing, .busy, .damaged: wait(request, needsRoute: reply.status != .busy)
@@ -335,12 +341,30 @@ final class WriteQueues: Sendable {
 
     /// Handles a refusal. A request for several chunks is resent for each chunk separately.
     private func refuse(_ request: Request, _ outcome: ExtentOutcome) {
-        let parts = request.parts
+        let parts = split(request)
         guard parts.count > 1 else { return finish(request, outcome) }
+        for part in parts { send(part) }
+    }
+
+    /// Replaces a request in flight with one for each of its chunks.
+    private func split(_ request: Request) -> [Request] {
+        let parts = request.parts
+        guard parts.count > 1 else { return parts }
         state.withLock { state in
             state.setQueues[request.key]?.change(.uncut) { $0.inFlight += parts.count - 1 }
         }
-        for part in parts { send(part) }
+        return parts
+    }
+
+    /// Handles a full disk. New chunks move to other sets, and other data waits for `SpaceWait`.
+    private func awaitSpace(_ request: Request) {
+        guard !request.isUnmovable, request.jobs.contains(where: ChunkMover.mayHelp) else {
+            return wait(request, needsRoute: false, hasFailed: false)
+        }
+        for var part in split(request) {
+            part.needsMove = true
+            handOver(part)
+        }
     }
 
     private func finish(_ request: Request, _ outcome: ExtentOutcome) {
@@ -429,17 +453,18 @@ final class WriteQueues: Sendable {
         }
     }
 
-    // MARK: Separate fills
+    // MARK: Separate fills, and moves
 
-    /// Fills have their own thread, so that an unavailable layer delays no other retry.
-    private func awaitFill(_ request: Request) {
+    /// These have their own thread, so that an unavailable layer or leader delays no other retry.
+    private func handOver(_ request: Request) {
         let needsThread = state.update { state -> Bool in
             guard !state.isClosed else { return false }
             defer { state.unfilled = (state.unfilled ?? []) + [request] }
             return state.unfilled == nil
         }
         guard needsThread, !fillThread.start("fills", { [self] in runFills() }) else { return }
-        for request in state.withLock({ $0.unfilled.take() }) ?? [] {
+        for var request in state.withLock({ $0.unfilled.take() }) ?? [] {
+            request.needsMove = false
             wait(request, needsRoute: false)
         }
     }
@@ -451,9 +476,19 @@ final class WriteQueues: Sendable {
                 return state.unfilled?.isEmpty == false ? exchange(&state.unfilled, with: []) : nil
             }
             _ = inParallel(requests ?? [], threads: BlockFiller.Attachments.most) { [self] in
-                fillAndResend($0)
+                if $0.needsMove { move($0) } else { fillAndResend($0) }
             }
         }
+    }
+
+    private func move(_ request: Request) {
+        let mover = ChunkMover(metadata: metadata)
+        if mover.move(request.jobs[0], from: request.key.set, until: ending) {
+            return finish(request, .outdated)
+        }
+        var request = request
+        (request.needsMove, request.isUnmovable) = (false, true)
+        wait(request, needsRoute: false, hasFailed: false)
     }
 
     private func fillAndResend(_ request: Request) {

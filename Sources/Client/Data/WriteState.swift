@@ -6,6 +6,9 @@ import ClientPure
 import ClientSessions
 
 struct WriteState {
+    /// The attempts to move one chunk. Their pauses add up to about four seconds.
+    private static let moveAttempts = 10
+
     private(set) var probe = CompressionProbe()
     private(set) var tail = FileTail()
     /// When the file was last known to have no stale data beyond its end (K21).
@@ -34,6 +37,12 @@ struct WriteState {
     private var isExtending = false
     /// The file is in the `FlushList`.
     private var isListed = false
+    /// `ChunkMover` is replacing a chunk. It also excludes commits of the size.
+    private(set) var isMoving = false
+    /// It has replaced one, and the writes are not yet restored.
+    private var hasMoved = false
+    /// The highest chunk that it has tried to replace, and the attempts since the first try.
+    private var moves: (chunk: UInt32, attempts: Int) = (0, 0)
 
     var hasCommitted: Bool { lastEnd != nil }
     /// The number of commits; nil while one is in progress.
@@ -75,6 +84,26 @@ struct WriteState {
     mutating func endWrite() { isWriting = false }
     mutating func endExtend() { isExtending = false }
     mutating func leaveFlushList() { isListed = false }
+
+    /// Returns false while a commit or another move is in progress.
+    mutating func beginMove() -> Bool {
+        guard beginExtend() else { return false }
+        isMoving = true
+        return true
+    }
+    /// Counts an attempt. Returns the pause before it, or nil if there were too many.
+    mutating func attemptMove(of chunk: UInt32) -> Interval? {
+        if chunk > moves.chunk { moves = (chunk, 0) }
+        let earlier = moves.attempts
+        guard earlier < Self.moveAttempts else { return nil }
+        moves.attempts += 1
+        if earlier == 0 { return Interval.zero }
+        let factor: Int64 = 1 << Int64(earlier)
+        return min(Limits.retryFirst * factor, Limits.retryLast)
+    }
+    mutating func noteMove() { hasMoved = true }
+    mutating func takeMove() -> Bool { exchange(&hasMoved, with: false) }
+    mutating func endMove() { (isMoving, isExtending) = (false, false) }
 }
 
 /// The references to one open file.

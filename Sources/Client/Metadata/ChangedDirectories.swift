@@ -14,7 +14,7 @@ final class ChangedDirectories: Sendable {
         known.withLock { known in
             switch change {
             case .create, .link, .unlink: if parent == nil { known = [:] }
-            case .extend, .allocate, .truncate, .lock, .unlock: break
+            case .extend, .allocate, .reallocate, .truncate, .lock, .unlock: break
             default: known = [:]
             }
             guard let parent else { return }

@@ -392,6 +392,7 @@ extension FakeCell {
                 state.files[inode]?.chunks[index] = place(inode, index, version)
             }
             return .layout(layout(inode, first, count, state))
+        case .reallocate(let place, _): return reallocate(place, &state)
         case .setAttributes(let inode, let changes):
             guard var file = state.files[inode] else { return .failed(.stale) }
             if let mode = changes.mode { file.attributes.mode = mode }
@@ -452,6 +453,21 @@ extension FakeCell {
         file.attributes.modified = now
         file.attributes.changed = now
         state.files[inode] = file
+        return .opened(file.attributes, layout(inode, 0, 1, state))
+    }
+
+    /// Moves the only chunk of a file to the next set.
+    private func reallocate(_ old: LayoutChunk, _ state: inout FakeState) -> Outcome {
+        let inode = old.chunk.inode
+        guard var file = state.files[inode], file.attributes.size == 0 else {
+            return .failed(.noSpace)
+        }
+        file.truncation += 1
+        file.chunks[0] = LayoutChunk(
+            chunk: ChunkID(inode: inode, index: 0, version: file.truncation),
+            set: SetID(rawValue: old.set.rawValue % 4 + 1))
+        state.files[inode] = file
+        state.dropped.insert(old.chunk)
         return .opened(file.attributes, layout(inode, 0, 1, state))
     }
 

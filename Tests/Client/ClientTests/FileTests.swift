@@ -287,6 +287,40 @@ private func content(_ count: Int, _ random: inout SeededRandom) -> [UInt8] {
         client.close()
     }
 
+    @Test("A new file leaves a full set, and stored data stays there (K60)")
+    func fullSet() throws {
+        let cell = try FakeCell()
+        cell.setFaults { faults in
+            faults.metadata = { request in
+                guard case .query(.read(.format)) = request.body else { return nil }
+                return .format(Release.current.format)
+            }
+            // The first set of each file takes only its first block.
+            faults.write = { request in
+                let isRefused = request.extents.contains { $0.chunk.version == 0 && $0.block > 0 }
+                return isRefused ? .noSpace : nil
+            }
+        }
+        let (client, reader) = try (cell.client(), cell.client())
+        let bytes: [UInt8] = (0..<3 * Limits.block + 7).map { UInt8(truncatingIfNeeded: $0 / 251) }
+        let files = try [client.make("a"), client.make("b")]
+        for file in files { try client.write(file, bytes, at: 0) }
+        try client.flushTogether(files)
+        for file in files {
+            try client.flush(file)
+            let copy = try reader.open(file.inode, options: OpenOptions(read: true)).0
+            #expect(try reader.read(copy, at: 0, count: bytes.count + 1) == bytes)
+        }
+        let stored = try client.make("c")
+        try client.write(stored, [1], at: 0)
+        try client.flush(stored)
+        try client.write(stored, [2], at: Limits.block)
+        #expect(throws: FileError.noSpace) { try client.flush(stored) }
+        #expect(try client.read(stored, at: 0, count: 9) == [1])
+        client.close()
+        reader.close()
+    }
+
     @Test("A change whose answer is lost is executed once (M12)")
     func once() throws {
         let cell = try FakeCell()

@@ -46,6 +46,32 @@ func allocation() throws {
     cell.fails(.isDirectory, .allocate(.root, first: 0, sets: [cell.sets[0]]))
 }
 
+@Test("A chunk beyond the size gets another set, and the later chunks are dropped (K60)")
+func reallocation() throws {
+    var cell = Cell()
+    let file = cell.create("file", set: cell.sets[0])
+    let old = cell.allocate(file, 0, Array(repeating: cell.sets[0], count: 3))?.chunks ?? []
+    try #require(old.count == 3)
+    func layout() throws -> Layout { try cell.metadata.tree.layout(file, first: 0, count: 16) }
+    let other = cell.sets[1]
+    cell.extend(file, to: chunk)
+    cell.fails(.noSpace, .reallocate(old[0], to: other))
+    cell.fails(.noSpace, .reallocate(old[1], to: nil))
+    #expect(cell.change(.reallocate(old[1], to: SetID.none)) == .done)
+    #expect(try layout().chunks == old)
+    // A second request finds the chunk gone, and changes nothing.
+    for _ in 0..<2 {
+        cell.succeeds(.reallocate(old[1], to: other))
+        let new = LayoutChunk(chunk: ChunkID(inode: file, index: 1, version: 1), set: other)
+        #expect(try layout().chunks == [old[0], new])
+        #expect(try layout().truncation == 1)
+        #expect(cell.metadata.cluster.set(other)?.chunks == 1)
+        #expect(cell.metadata.tree.chunks.pendingCounts.drops == 2)
+    }
+    #expect(cell.attributes(file)?.size == chunk)
+    cell.expectEqualTwins()
+}
+
 @Test("Extend only grows, under the present truncation number, with a clamped time")
 func extend() throws {
     var cell = Cell()

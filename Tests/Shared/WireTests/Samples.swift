@@ -322,6 +322,7 @@ extension Samples {
                         modified: $0.time(), isSparse: $0.flag())
                 }, numbers: list { SetNumber(set: $0.name(), number: $0.name()) }),
             .allocate(name(), first: number(), sets: list { $0.name() }),
+            .reallocate(LayoutChunk(chunk: chunk(), set: name()), to: SetID(rawValue: number())),
             .setExtendedAttribute(
                 name(), name: bytes(), value: bytes(), flags: ExtendedFlags(rawValue: number())),
             .removeExtendedAttribute(name(), name: bytes()),

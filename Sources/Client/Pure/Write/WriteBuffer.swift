@@ -80,6 +80,10 @@ package struct WriteBuffer: Sendable {
     private var syncedTick: UInt64 = 0
     /// `close` has returned for the writes up to this number; 0 once they are safe or lost.
     private var deferredTick: UInt64 = 0
+    /// A call has seen the writes up to this number on their replicas, and relies on that (K60).
+    private var arrivedTick: UInt64 = 0
+    /// The last number that `restore` has given out.
+    private var restoredTick: UInt64 = 0
     /// The lost writes that `closeGaps` has yet to judge, and the first one that extended the file.
     private var gaps: [(tick: UInt64, block: FileBlock, end: UInt64)] = []
 
@@ -142,6 +146,20 @@ package struct WriteBuffer: Sendable {
         syncedTick = max(syncedTick, last)
         updateDeferral()
     }
+
+    /// A call may now report that the writes up to this number are stored.
+    package mutating func markArrived(through last: UInt64) { arrivedTick = max(arrivedTick, last) }
+    /// The end of those writes, as far as they are not settled; 0 if there are none.
+    package var arrivedEnd: UInt64 {
+        var end: UInt64 = 0
+        for item in unsettled {
+            guard item.tick <= arrivedTick else { break }
+            end = max(end, Self.end(of: item))
+        }
+        return end
+    }
+    /// Whether writes up to this number may have got later ones, because they are repeated.
+    package func wasRestored(through last: UInt64) -> Bool { last < restoredTick }
 
     /// The file was removed, so no other change has to wait for its content.
     package mutating func endDeferral() { deferredTick = 0 }
@@ -489,6 +507,7 @@ extension WriteBuffer {
         defer { if wasDeferred { deferWrites() } }
         for block in order {
             tick += 1
+            restoredTick = tick
             let flight =
                 flights[block] ?? Flight(layers: [], tick: tick, since: lost.first?.since ?? now)
             if flights[block] == nil { ledger.append((tick, block)) }

@@ -57,6 +57,7 @@ extension Change {
         case .succeed(.replay(let changes)): return inheritanceFault(changes.map(\.range))
         // Opening a session is a separate command.
         case .openSession: return .invalid
+        case .reallocate: return nil
         case .releaseOrphans, .renewSession, .closeSession, .operate, .succeed: return nil
         }
     }

@@ -132,6 +132,7 @@ package struct FileTree: Sendable {
         case .allocate(let inode, let first, let sets):
             let missing = try missingChunks(of: inode, first: first, count: sets.count)
             return try allocate(inode, first, sets, at: missing)
+        case .reallocate(let place, let set): return try reallocate(place, in: set ?? SetID.none)
         case .setExtendedAttribute(let inode, let name, let value, let flags):
             return try setExtendedAttribute(inode, name, value, flags)
         case .removeExtendedAttribute(let inode, let name):

@@ -191,6 +191,7 @@ extension FileTree {
             let file = request.file.map { [$0.inode] } ?? []
             return change.places.map(\.parent) + file + named(by: change)
         case .remove(let removal): return [removal.place.parent] + named(by: change)
+        case .reallocate(let place, _): return [place.chunk.inode]
         case .extend(let files, _): return files.map(\.inode)
         case .lock(let request, _):
             return request.flavour == .names || request.flavour == .placement ? [] : [request.inode]

@@ -61,7 +61,7 @@ extension FileTree {
         // The entries of a journal are checked one by one.
         case .journal, .create, .link, .unlink, .removeDirectory, .rename, .setAttributes,
             .truncate, .allocate, .setExtendedAttribute, .removeExtendedAttribute, .volume,
-            .publish,
+            .publish, .reallocate,
             .remove:
             break
         }

@@ -81,6 +81,13 @@ extension MasterState {
             guard accepted.count == missing.count || context.isReplay else { return .retry }
             for offset in accepted { cluster.addChunk(to: sets[offset]) }
             return try tree.allocate(inode, first, sets, at: accepted)
+        case .reallocate(let place, let set) where tree.isPlaced(place):
+            guard let set else { throw .noSpace }
+            let wanted = tree.setClass(of: place.chunk.inode)
+            guard cluster.accepts(1, in: set, of: wanted, isReplay: false) else { return .done }
+            let outcome = try tree.perform(change, by: session, context)
+            if outcome.isSuccess { cluster.addChunk(to: set) }
+            return outcome
         case .volume(.overlay(let inode, let index, let set)) where rules.has(.overlays):
             // If the set cannot take the chunk, the file is only thawed.
             _ = try perform(.allocate(inode, first: index, sets: [set]), by: session, context)

@@ -227,6 +227,21 @@ package struct Supervisor: Sendable {
             ?? choice.set
     }
 
+    /// Chooses the set of a chunk that `refused` has no room for (K60). The report of the full disk
+    /// may still be on its way, so the member with the least room counts as full. Returns nil if
+    /// the disks of the class are full, and `SetID.none` if no other set is open yet.
+    package mutating func chooseSet(
+        of setClass: SetClass, replacing refused: SetID, avoiding: Set<ServerID>,
+        _ context: inout MasterContext
+    ) -> SetID? {
+        guard let view = cluster.views[setClass] else { return SetID.none }
+        guard !view.takesFull else { return nil }
+        let members = context.metadata.cluster.set(refused)?.configuration.members ?? []
+        let fullest = members.compactMap(view.disk).min { $0.free < $1.free }?.id
+        return chooseSet(of: setClass, avoiding: avoiding, excluded: fullest, &context)
+            ?? SetID.none
+    }
+
     /// Chooses the sets in which a client may place new files without contacting the leader.
     package mutating func reserveSets(avoiding: Set<ServerID>, _ context: inout MasterContext)
         -> [SetView]

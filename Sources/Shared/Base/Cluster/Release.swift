@@ -25,6 +25,7 @@ extension Change {
         case .journal(let entries): entries.contains(where: \.change.needsUpgrade)
         case .volume(let change): !Release.previous.rules.has(change.rule)
         case .operate(let operation): operation.needsUpgrade
+        case .reallocate: true
         default: false
         }
     }

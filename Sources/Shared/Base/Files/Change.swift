@@ -68,6 +68,10 @@ package indirect enum Change: Hashable, Sendable {
     case publish(Publishing)
     /// Requires log format 4. -> done or unmet
     case remove(Removal)
+    /// Replaces a chunk beyond the file's size, whose set is full, and discards the later ones
+    /// (K60). The leader fills in the set, or nil if the cell has no room. Requires log format 6.
+    /// -> opened, with a new truncation number; or done, if no other set can take the chunk yet
+    case reallocate(LayoutChunk, to: SetID? = nil)
 
     /// As the size of `truncate`: keeps the size and the times, and discards any data that lost
     /// writes have left beyond the end of the file (K21). Requires log format 3.

@@ -96,6 +96,7 @@ extension Change {
         case .succeed(let step): writer.put(tag: 27, step)
         case .publish(let request): writer.put(tag: 28, request)
         case .remove(let removal): writer.put(tag: 29, removal)
+        case .reallocate(let place, let set): writer.put(tag: Self.reallocationTag, place, set)
         case .journal(let entries):
             writer.write(Self.journalTag)
             writer.writeList(entries) {
@@ -108,6 +109,7 @@ extension Change {
     private static let journalTag: UInt8 = 22
     /// This tag and a remover precede the tag of a removal.
     package static let removerTag: UInt8 = 26
+    package static let reallocationTag: UInt8 = 200
 
     package init(from reader: inout ByteReader) throws(DecodeError) {
         let tag = try reader.read(UInt8.self)
@@ -187,6 +189,7 @@ extension Change {
         case 27: self = try .succeed(reader.get())
         case 28: self = try .publish(reader.get())
         case 29: self = try .remove(reader.get())
+        case Self.reallocationTag: self = try .reallocate(reader.get(), to: reader.get())
         default: throw .invalid(field: "change", value: UInt64(tag))
         }
     }

@@ -22,7 +22,10 @@ package enum RequestNames {
         "remove",
     ]
     /// Of all requests; the number of one is its place here.
-    package static let all = ["other", "read", "write", "copy"] + queries + changes
+    package static let all: [String] =
+        ["other", "read", "write", "copy"] + queries + changes + [last]
+    /// The change whose tag lies beyond `changes`.
+    private static let last = "reallocate"
 
     /// Whether such a request waits on purpose, until there is something to tell.
     package static func isPatient(_ name: String) -> Bool {
@@ -48,6 +51,7 @@ package enum RequestNames {
                 else { return 0 }
                 found = inner
             }
+            if found == Change.reallocationTag { return all.count - 1 }
             // Both are `create`.
             let change = found == Creation.longTag ? 1 : found
             return change < changes.count ? 4 + queries.count + Int(change) : 0

@@ -99,4 +99,25 @@ import Wire
         group.run(milliseconds: 1_000)
         #expect(try #require(group.status()).sets.total == sets)
     }
+
+    @Test("A refused chunk leaves its disk before that reports, unless the cell is full (K60)")
+    func reallocation() throws {
+        let group = MasterGroup(masters: 1, servers: 2, goal: 1)
+        group.run(milliseconds: 3_000)
+        let session = try #require(group.openSession(1))
+        let creation = Creation(parent: .root, name: [97], kind: .file, mode: 0o644)
+        guard case .created(_, let old) = group.change(session, 1, .create(creation)),
+            let place = old.chunks.first,
+            case .opened(_, let new) = group.change(session, 2, .reallocate(place))
+        else {
+            Issue.record("no chunk has moved")
+            return
+        }
+        let disks = (old.sets + new.sets).flatMap(\.configuration.members)
+        #expect(Set(disks) == Set(group.servers.map(\.disk)))
+        for index in group.servers.indices { group.servers[index].used = 100 * gib }
+        group.run(milliseconds: 1_000)
+        let moved = try #require(new.chunks.first)
+        #expect(group.change(session, 3, .reallocate(moved)) == .failed(.noSpace))
+    }
 }

@@ -151,6 +151,13 @@ extension Leader {
                 sets.append(set)
             }
             change = .allocate(file, first: first, sets: sets)
+        case .reallocate(let place, _):
+            // A refusal goes through the log too, because an earlier attempt may still apply.
+            let setClass = context.metadata.tree.setClass(of: place.chunk.inode)
+            let set = supervisor.chooseSet(
+                of: setClass, replacing: place.set,
+                avoiding: sessions.reports.unreachable(from: session), &context)
+            change = .reallocate(place, to: set)
         case .volume(.overlay(let file, let index, _)):
             // The primary can then read inherited blocks itself. The many clones of one file must
             // not all write to its disk.

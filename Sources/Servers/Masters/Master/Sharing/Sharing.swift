@@ -298,6 +298,9 @@ struct Sharing: Sendable {
         {
             return awaitWriters(of: file, by: session, timeout: Limits.shareTerm, now)
         }
+        if case .reallocate(let place, _) = queued.change, !queued.isSettled(context) {
+            return awaitWriters(of: place.chunk.inode, by: session, timeout: Limits.shareTerm, now)
+        }
         guard case .truncate(let file, let size) = queued.change, !queued.isSettled(context) else {
             return nil
         }
