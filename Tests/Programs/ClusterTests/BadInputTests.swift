@@ -193,6 +193,10 @@ import Testing
             #expect(code == ENOSPC)
             #expect(written > 5)
             try cell.check("restarts.full_cell")
+            // Neither the moves of chunks nor the repetition of a copy go on without room.
+            try writeFile(cell.folder + "/large", noise(16 << 20, seed: 0))
+            let refused = try cell.attempt(["put", cell.folder + "/large", "/large"], limit: 30)
+            #expect(refused.status != 0 && refused.errors.contains("No space"), "\(refused.errors)")
             for number in 0..<written { #expect(unlink("\(cell.mount)/fill-\(number)") == 0) }
             try eventually("there is room again", limit: 40) {
                 (try? writeFile(cell.mount + "/again", noise(2 << 20, seed: 1), sync: true)) != nil

@@ -7,6 +7,8 @@
 //     Of several uploads to one name, the last to complete wins.
 //  2. The source is read to its end, whatever its size was when it was opened. The copy of a file
 //     that has changed meanwhile is discarded.
+//  3. A file that a full disk has refused is copied once more if the cell has room for it. A chunk
+//     with stored data cannot leave its disks (K60), but the new copy gets others.
 
 import Base
 import Client
@@ -77,7 +79,7 @@ struct FileUploader: Sendable {
         progress.copyUntilStable(jobs, name: \.source.name, copyOnce)
     }
 
-    /// Returns the jobs whose sources have changed.
+    /// Returns the jobs to repeat, mostly because their sources have changed.
     private func copyOnce(_ jobs: [UploadJob], _ buffer: UnsafeMutableRawBufferPointer)
         -> [UploadJob]
     {
@@ -91,7 +93,13 @@ struct FileUploader: Sendable {
                 let properties =
                     job.isStream ? nil : try source.properties().closed(like: job.cover)
                 if let properties, try skip(job, source, properties, buffer) { return }
-                let copy = try stage(job, source, properties, buffer)
+                let copy: Staged
+                do throws(MartletError) {
+                    copy = try stage(job, source, properties, buffer)
+                } catch {
+                    guard let again = repetition(of: job, after: error) else { throw error }
+                    return changed.append(again)
+                }
                 guard let properties, hasChanged(source, since: properties.attributes, copy, buffer)
                 else { return staged.append(copy) }
                 discard(copy)
@@ -112,10 +120,26 @@ struct FileUploader: Sendable {
                 try finish(copy, flushed, buffer)
             } catch {
                 discard(copy)
-                progress.fail(copy.job.source.name, error)
+                if let again = repetition(of: copy.job, after: error) {
+                    progress.discardBytes(copy.size)
+                    changed.append(again)
+                } else {
+                    progress.fail(copy.job.source.name, error)
+                }
             }
         }
         return changed
+    }
+
+    /// The job that follows a failed one (invariant 3). A stream cannot be read again.
+    private func repetition(of job: UploadJob, after error: MartletError) -> UploadJob? {
+        guard error.errno == ENOSPC, !job.isStream, !job.wasRefused,
+            let space = try? fileSystem.statistics(progress.cancellation),
+            space.free > UInt64(clamping: job.status.st_size)
+        else { return nil }
+        var again = job
+        again.wasRefused = true
+        return again
     }
 
     /// The existing target, if it stays when it has the content of the source.
@@ -188,6 +212,7 @@ struct FileUploader: Sendable {
             copy.extents = try send(&reader, to: file, job, buffer)
         } catch {
             discard(copy)
+            if error.errno == ENOSPC { progress.discardBytes(reader.offset) }
             throw error
         }
         copy.size = reader.offset

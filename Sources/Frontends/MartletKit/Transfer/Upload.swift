@@ -18,6 +18,8 @@ struct UploadJob: Sendable {
     var isStream = false
     /// The directory of the source, if the directory of the copy admits more users.
     var cover: Properties?
+    /// A full disk has refused an earlier copy.
+    var wasRefused = false
 
     /// The kind of the copy.
     var kind: FileKind { isStream ? .file : FileKind(typeBits: status.st_mode) ?? .file }
