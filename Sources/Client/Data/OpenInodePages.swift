@@ -162,11 +162,12 @@ extension OpenInode {
     /// the invalidation cannot finish. The closures run under the lock, which keeps the next
     /// invalidation from starting before the reply.
     package func sendShort(
-        _ read: Range<UInt64>, count: Int, mayRequestSize: Bool, reply: () -> Void,
-        isBlocked: () -> Bool, discardReplies: () -> Void
+        _ read: Range<UInt64>, count: Int, pageSize: Int, mayRequestSize: Bool,
+        reply: () -> Void, isBlocked: () -> Bool, discardReplies: () -> Void
     ) -> ShortRead {
         note { state in
-            switch state.pages.order.admit(read, count: count, size: state.size) {
+            let size = state.size
+            switch state.pages.order.admit(read, count: count, size: size, pageSize: pageSize) {
             case .send:
                 reply()
                 return .sent

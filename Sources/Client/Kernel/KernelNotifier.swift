@@ -4,6 +4,8 @@ package import Base
 
 /// Only `dropAttributes` never blocks.
 package protocol KernelNotifier: Sendable {
+    /// The bytes of a page in the kernel's cache: 4, 16 or 64 KiB.
+    var pageSize: Int { get }
     /// Discards the cached attributes, and those in the replies to all earlier requests.
     func dropAttributes(of inode: InodeID)
     /// Does the same, and then drops all pages. It waits for those that are being read. It then

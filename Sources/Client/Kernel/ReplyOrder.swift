@@ -172,11 +172,12 @@ package final class ReplyOrder: Sendable {
         }
         // The kernel repeats a failed read-ahead, but not the read of a single page. Before that
         // fails, another request gives the kernel the size.
-        var mayRequestSize = read.count <= Limits.page
+        var mayRequestSize = read.count <= kernel.pageSize
         let stalled = BootClock.now() + Limits.lockPark
         while true {
             let step = node.sendShort(
-                read, count: count, mayRequestSize: mayRequestSize, reply: reply,
+                read, count: count, pageSize: kernel.pageSize, mayRequestSize: mayRequestSize,
+                reply: reply,
                 isBlocked: { kernel.isWaitingForPage(of: node.inode) || BootClock.now() > stalled },
                 discardReplies: { kernel.dropAttributes(of: node.inode) })
             switch step {

@@ -15,6 +15,20 @@ import Testing
         #expect(!repliesFirst && size == 2)
     }
 
+    @Test(
+        "Only a read of several of the kernel's pages is refused as read-ahead",
+        arguments: [4 << 10, 16 << 10, 64 << 10])
+    func readAhead(page: Int) {
+        func verdict(pages: Int) -> InvalidationOrder.Verdict {
+            var order = InvalidationOrder(size: 1 << 20)
+            let start: UInt64 = 1 << 19
+            let read = start..<start + UInt64(pages * page)
+            return order.admit(read, count: 0, size: 100, pageSize: page)
+        }
+        #expect(verdict(pages: 1) == .send)
+        #expect(verdict(pages: 2) == .refuse)
+    }
+
     /// The size of a file in the kernel, which follows `fuse_read_update_size`.
     private struct Kernel {
         var order = InvalidationOrder(size: 1 << 20)
@@ -25,7 +39,7 @@ import Testing
         mutating func read(_ range: Range<UInt64>, of end: UInt64, sentAt sent: Int) -> Bool {
             let count = Int(min(range.upperBound, max(end, range.lowerBound)) - range.lowerBound)
             if order.mayShrink(range, count: count, size: end),
-                order.admit(range, count: count, size: end) != .send
+                order.admit(range, count: count, size: end, pageSize: 4_096) != .send
             {
                 return false
             }

@@ -10,6 +10,7 @@ final class FakeKernel: KernelNotifier {
         case pages(InodeID)
         case size(UInt64)
     }
+    let pageSize: Int = 4_096
     private let notices = Mutex<[Notice]>([])
 
     /// The files whose pages were dropped.

@@ -8,6 +8,7 @@ import ClientKernel
 import ClientSessions
 
 final class SimKernel: KernelNotifier, @unchecked Sendable {
+    let pageSize: Int = 4_096
     private var program: PromisesProgram
     private var pages: [InodeID: [UInt8]] = [:]
     /// The files whose pages are locked by a read.

@@ -111,12 +111,15 @@ package struct InvalidationOrder: Sendable {
     }
     /// Holds such a read back if the kernel could ignore its end, and fill it with zeros. An
     /// invalidation waits for the pages of older reads, so a finished one has not overtaken it.
-    package mutating func admit(_ read: Range<UInt64>, count: Int, size: UInt64) -> Verdict {
+    /// `pageSize` is the kernel's.
+    package mutating func admit(_ read: Range<UInt64>, count: Int, size: UInt64, pageSize: Int)
+        -> Verdict
+    {
         let shrinks = shrinks(read, count: count)
         let isRepeated = refused.contains { $0.contains(read.lowerBound) }
         if shrinks, !isCurrent, !isRepeated { return .wait }
         // A read of several pages is read-ahead, whose failure no program sees.
-        if read.count > Limits.page, read.lowerBound > size || isOvertaken, !isRepeated {
+        if read.count > pageSize, read.lowerBound > size || isOvertaken, !isRepeated {
             if isCurrent { refuse(read) }
             return .refuse
         }

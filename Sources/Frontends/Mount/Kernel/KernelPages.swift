@@ -18,6 +18,7 @@ final class KernelPages: KernelNotifier {
         var blocking = 0
         var isPaused = false
     }
+    let pageSize: Int = Int(getpagesize())
     private let state = Monitor(State())
     /// The threads that are in `dropPages`.
     private let dropping = Locked<[InodeID: pid_t]>([:])
