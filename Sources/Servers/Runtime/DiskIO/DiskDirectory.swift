@@ -207,7 +207,7 @@ struct DiskDirectory {
         }
         return .directBySector
     }
-    private static func names(in path: String) throws(StorageError) -> [String] {
+    static func names(in path: String) throws(StorageError) -> [String] {
         guard let listing = opendir(path) else { throw failed("opendir", path) }
         defer { closedir(listing) }
         var names: [String] = []

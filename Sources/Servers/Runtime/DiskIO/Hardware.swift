@@ -4,24 +4,63 @@ import Base
 import Glibc
 
 package enum Hardware {
+    /// The SCSI vendors of the disks of hypervisors and clouds, in lower case.
+    private static let virtualVendors: Set<String> = [
+        "msft", "vmware", "qemu", "vbox", "xensrc", "nutanix", "google", "amazon", "do", "hc",
+        "linode", "scw",
+    ]
+    /// How the models of other virtual disks begin. RAID controllers have a "virtual disk" too.
+    private static let virtualModels: [String] = [
+        "qemu", "vbox", "vmware", "virtual hd", "blockvolume",
+    ]
+    /// The most devices that are stacked on each other.
+    private static let stackLimit = 16
+
     /// The kind of the block device with this number. File systems without a device of their own,
     /// such as btrfs and ZFS, count as solid state. So do virtual disks, which claim to rotate
     /// whatever is behind them.
-    static func kind(ofDevice device: UInt64) -> Medium {
-        let major = device >> 8 & 0xFFF | device >> 32 & 0xFFFF_F000
-        let minor = device & 0xFF | device >> 12 & 0xFFFF_FF00
-        guard let resolved = realpath("/sys/dev/block/\(major):\(minor)", nil) else {
-            return .ssd
-        }
+    package static func kind(ofDevice device: UInt64, sysfs: String = "/sys") -> Medium {
+        rotates(entry(ofDevice: device, sysfs), sysfs, depth: 0) ? .hdd : .ssd
+    }
+
+    private static func entry(ofDevice device: UInt64, _ sysfs: String) -> String {
+        let major: UInt64 = device >> 8 & 0xFFF | device >> 32 & 0xFFFF_F000
+        let minor: UInt64 = device & 0xFF | device >> 12 & 0xFFFF_FF00
+        return "\(sysfs)/dev/block/\(major):\(minor)"
+    }
+
+    /// LVM, LUKS, md and loop devices inherit their flag, so the devices below them decide.
+    private static func rotates(_ entry: String, _ sysfs: String, depth: Int) -> Bool {
+        guard depth < stackLimit, let resolved = realpath(entry, nil) else { return false }
         defer { free(resolved) }
         let path = String(cString: resolved)
-        let isVirtual = path.split(separator: "/").contains {
+        if number(in: path + "/partition") != nil {
+            return rotates(path + "/..", sysfs, depth: depth + 1)
+        }
+        guard number(in: path + "/queue/rotational") == 1 else { return false }
+        let names: [String] = (try? DiskDirectory.names(in: path + "/slaves")) ?? []
+        var below: [String] = names.filter { !$0.hasPrefix(".") }.map { "\(path)/slaves/\($0)" }
+        var status = stat()
+        if let file = lines(of: path + "/loop/backing_file").first, stat(String(file), &status) == 0
+        {
+            let isDevice = status.st_mode & S_IFMT == S_IFBLK
+            below = [Self.entry(ofDevice: UInt64(isDevice ? status.st_rdev : status.st_dev), sysfs)]
+        }
+        guard !below.isEmpty else { return !isVirtual(path) }
+        return below.contains { rotates($0, sysfs, depth: depth + 1) }
+    }
+
+    private static func isVirtual(_ disk: String) -> Bool {
+        func text(_ name: String) -> String {
+            let line: Substring = lines(of: "\(disk)/device/\(name)").first ?? ""
+            return line.split(separator: " ").joined(separator: " ").lowercased()
+        }
+        let isParavirtual = disk.split(separator: "/").contains {
             $0.hasPrefix("virtio") || $0.hasPrefix("vbd-")
         }
-        // A partition has the queue of its parent.
-        let flag =
-            number(in: path + "/queue/rotational") ?? number(in: path + "/../queue/rotational")
-        return flag == 1 && !isVirtual ? .hdd : .ssd
+        let model = text("model")
+        return isParavirtual || virtualVendors.contains(text("vendor"))
+            || virtualModels.contains { model.hasPrefix($0) }
     }
 
     /// Whether a directory is on ext4 or XFS. Some other file systems accept RWF_NOWAIT, but read

@@ -1,0 +1,86 @@
+// What the kernel's files say about the device below a disk.
+
+import Base
+import DiskIO
+import Glibc
+import Testing
+
+/// A copy of the parts of sysfs that describe block devices.
+private final class SampleDevices {
+    let root = "/tmp/martlet-sysfs-\(getpid())-\(UInt32.random(in: 0...UInt32.max))"
+    private var created: [String] = []
+    private var lastMinor: UInt64 = 0
+
+    deinit { for path in created.reversed() { remove(path) } }
+
+    /// Creates the directories above an entry, and returns its whole path.
+    private func prepare(_ entry: String) -> String {
+        var path = root
+        for name in entry.split(separator: "/") {
+            if mkdir(path, 0o700) == 0 { created.append(path) }
+            path += "/\(name)"
+        }
+        created.append(path)
+        return path
+    }
+    func write(_ text: String, to entry: String) {
+        let file = creat(prepare("devices/" + entry), 0o600)
+        defer { close(file) }
+        #expect(Glibc.write(file, text + "\n", text.utf8.count + 1) > 0)
+    }
+    private func link(_ entry: String, to device: String) {
+        #expect(symlink("\(root)/devices/\(device)", prepare(entry)) == 0)
+    }
+
+    /// Adds a device that claims to rotate, and returns its path.
+    func add(_ device: String, vendor: String = "", model: String = "", on below: [String] = [])
+        -> String
+    {
+        write("1", to: device + "/queue/rotational")
+        write(vendor, to: device + "/device/vendor")
+        write(model, to: device + "/device/model")
+        for (index, lower) in below.enumerated() {
+            link("devices/\(device)/slaves/\(index)", to: lower)
+        }
+        return device
+    }
+    func partition(of disk: String) -> String {
+        write("1", to: disk + "/part1/partition")
+        return disk + "/part1"
+    }
+    func kind(of device: String) -> Medium {
+        lastMinor += 1
+        link("dev/block/8:\(lastMinor)", to: device)
+        return Hardware.kind(ofDevice: 8 << 8 | lastMinor, sysfs: root)
+    }
+}
+
+@Suite struct HardwareTests {
+    @Test("A stacked device has the medium of the disks below it")
+    func stacks() {
+        let devices = SampleDevices()
+        let virtio = devices.partition(of: devices.add("pci0/virtio2/block/vdb"))
+        let hard = devices.partition(of: devices.add("pci0/ata1/block/sda", vendor: "ATA     "))
+        let volume = devices.add("virtual/block/dm-0", on: [virtio])
+        let encrypted = devices.add("virtual/block/dm-1", on: [volume])
+        let array = devices.add("virtual/block/md0", on: [volume, hard])
+        let stacked: [String] = [virtio, encrypted, hard, devices.partition(of: array)]
+        let kinds: [Medium] = stacked.map { devices.kind(of: $0) }
+        #expect(kinds == [.ssd, .ssd, .hdd, .hdd])
+    }
+
+    @Test("The disks of hypervisors count as solid state, and those of RAID controllers do not")
+    func hypervisors() {
+        let devices = SampleDevices()
+        let disks: [(vendor: String, model: String, kind: Medium)] = [
+            ("Msft    ", "Virtual Disk    ", .ssd), ("VMware  ", "Virtual disk", .ssd),
+            ("ATA     ", "QEMU HARDDISK", .ssd), ("Google  ", "PersistentDisk", .ssd),
+            ("Dell    ", "VIRTUAL DISK", .hdd), ("SEAGATE ", "ST16000NM002G", .hdd),
+        ]
+        for (index, disk) in disks.enumerated() {
+            let path = devices.add("host\(index)/block/sd", vendor: disk.vendor, model: disk.model)
+            let kind = devices.kind(of: path)
+            #expect(kind == disk.kind, "\(disk.vendor)")
+        }
+    }
+}
