@@ -19,7 +19,7 @@ func formatRows() throws {
         MasterVote.fields.shape,
         LinkProbe.fields.shape, AuditRequest.fields.shape, AuditReply.fields.shape,
         RestoreLosses.fields.shape, SetSummary.fields.shape, SetFault.fields.shape,
-        LearnerProgress.fields.shape, SlowMember.fields.shape,
+        LearnerProgress.fields.shape, SlowMember.fields.shape, MediumOrder.fields.shape,
     ]
     while let shape = waiting.popLast() {
         switch shape {

@@ -33,7 +33,7 @@ extension MasterCore {
                     guard let result = disk.complete(effect.operation, at: .zero) else { continue }
                     events.append(.disk(effect.operation, result))
                 case .halt: return nil
-                case .send, .address, .report, .measured: break
+                case .send, .address, .medium, .report, .measured: break
                 }
             }
         }

@@ -305,7 +305,7 @@ extension World {
         case .send(let peer, let frame):
             observer?.sends(node, frame, to: peer)
             send(frame, from: node, to: peer)
-        case .address, .measured: break
+        case .address, .medium, .measured: break
         case .halt(let reason):
             note(9, node.place, 0) { "\(node.name) halts: \(reason)" }
             observer?.halted(node, reason)

@@ -124,7 +124,7 @@ extension Samples {
             Sample(MetadataRequest(session: .none, query: .admin(.cell(.keyUse(after: 7))))),
             Sample(MetadataReply.cell(.keys([listed(ClientKey.self)]))),
             Sample(MetadataReply.cell(.keyUse([listed(KeyUse.self)]))),
-            Sample(listed(HostReport.self)),
+            Sample(listed(HostReport.self)), Sample(listed(MediumOrder.self)),
             Sample(KeyReport(fingerprints: [number(), number()])),
             Sample(
                 LogMark(

@@ -201,6 +201,8 @@ package struct ChunkServerCore: NodeCore {
             takeReplication(frame, from: server)
         case (.orders, .master(let master)) where phase.isReadable:
             takeOrders(frame, from: master)
+        case (.mediumOrder, .master(let master)) where phase.isReadable:
+            takeMedium(frame, from: master)
         case (.pathProbe, .client):
             let echo = PathProbe(.echo, server: configuration.server)
             effects.append(.send(peer, echo.frame(request: frame.request)))

@@ -30,7 +30,7 @@ package final class AsyncReader {
     private var freeBuffers = Array(0..<depth)
     private var isRefused = false
 
-    /// Returns nil if the device, its file system or the kernel is unsuitable.
+    /// Returns nil if the file system or the kernel is unsuitable. It takes no read of a hard disk.
     package init?(_ disk: PosixDisk, system: @escaping AIOContext.System = AIOContext.kernel) {
         guard disk.folder.allowsAsyncReads,
             let context = AIOContext(depth: Self.depth, system: system)

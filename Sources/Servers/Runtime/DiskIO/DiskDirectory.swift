@@ -45,7 +45,7 @@ struct DiskDirectory {
     let segments: OwnedDescriptor
     /// How segments can be read and written here.
     let access: DiskAccess
-    /// Whether an `AsyncReader` may read the segments.
+    /// Whether an `AsyncReader` may read the segments, if the medium is solid state.
     private(set) var allowsAsyncReads = false
     private var isReadOnly = false
 
@@ -72,9 +72,7 @@ struct DiskDirectory {
         try segments.sync(path + "/segments")
         segments.keepSpace()
         access = Self.probe(path + "/probe")
-        allowsAsyncReads =
-            access != .cached && Hardware.readsWithoutWaiting(in: segments)
-            && Hardware.kind(ofDevice: space.fileSystem) == .ssd
+        allowsAsyncReads = access != .cached && Hardware.readsWithoutWaiting(in: segments)
     }
 
     /// Lets another process open the folder. Nothing of it may be used afterwards.

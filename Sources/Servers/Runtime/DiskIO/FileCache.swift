@@ -17,7 +17,9 @@ final class FileCache: Sendable {
     private struct Entry {
         let file: PosixFile
         /// Nil if the event loop must not read the file.
-        let asyncDescriptor: Int32?
+        var asyncDescriptor: Int32?
+        /// Whether a thread has tried to get that descriptor.
+        var isPrepared = false
         var users = 0
         var lastUse: UInt64 = 0
     }
@@ -30,6 +32,8 @@ final class FileCache: Sendable {
         /// Files that left the cache while they were lent. The next `trim` closes them.
         var orphans: [PosixFile] = []
         var capacity = 0
+        /// Whether the event loop may read files.
+        var lends = false
         var clock: UInt64 = 0
 
         mutating func pin(_ name: DiskFile) -> PosixFile? {
@@ -98,8 +102,13 @@ final class FileCache: Sendable {
     ) throws(StorageError) -> Value {
         let file = try pin(name, create: use == .create)
         let value = body(file)
+        var needsPreparation = false
         _ = state.withLock { state -> [PosixFile] in
             guard state.entries[name]?.file === file else { return [] }
+            if state.lends, state.entries[name]?.isPrepared == false {
+                state.entries[name]?.isPrepared = true
+                needsPreparation = true
+            }
             state.entries[name]?.users -= 1
             if use != .read {
                 state.unsynced.removeAll { $0 == name }
@@ -107,8 +116,17 @@ final class FileCache: Sendable {
             }
             return state.trim()
         }
+        if needsPreparation, let descriptor = file.prepareAsyncReads() {
+            state.withLock { state in
+                guard state.entries[name]?.file === file else { return }
+                state.entries[name]?.asyncDescriptor = descriptor
+            }
+        }
         return value
     }
+
+    /// Starts or ends the loans. A file can be lent once a thread has used it after the start.
+    func setLending(_ lends: Bool) { state.withLock { $0.lends = lends } }
 
     private func pin(_ name: DiskFile, create: Bool) throws(StorageError) -> PosixFile {
         if let file = state.withLock({ $0.pin(name) }) { return file }
@@ -117,9 +135,8 @@ final class FileCache: Sendable {
             var access = DiskAccess.cached
             if case .segment = name { access = folder.access }
             let file = try PosixFile(folder.path(of: name), access, create: create)
-            let descriptor = folder.allowsAsyncReads ? file.prepareAsyncReads() : nil
             state.withLock { state in
-                state.entries[name] = Entry(file: file, asyncDescriptor: descriptor)
+                state.entries[name] = Entry(file: file)
                 _ = state.pin(name)
             }
             return file
@@ -129,7 +146,7 @@ final class FileCache: Sendable {
     /// The descriptor of a file that is already open, valid until `endLoans`.
     func lend(_ name: DiskFile) -> Int32? {
         state.withLock { state in
-            guard let index = state.entries.index(forKey: name),
+            guard state.lends, let index = state.entries.index(forKey: name),
                 let descriptor = state.entries.values[index].asyncDescriptor
             else { return nil }
             state.clock += 1

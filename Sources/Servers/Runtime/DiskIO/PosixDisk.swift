@@ -50,6 +50,7 @@ package final class PosixDisk: Sendable {
         var outstanding = 0
         /// The first thread starts with the disk, so that reads never depend on a new one.
         var threads = 1
+        var mostThreads = 1
         var isClosing = false
     }
     private struct Files {
@@ -96,6 +97,7 @@ package final class PosixDisk: Sendable {
             completion(operation, result)
         }
         self.logger = logger
+        tune(for: inventory.kind)
         if folder.access == .cached {
             logger.notice("\(path): no O_DIRECT here; writing through the page cache")
         }
@@ -110,6 +112,13 @@ package final class PosixDisk: Sendable {
             close()
             throw .noThread(error.description)
         }
+    }
+
+    /// Chooses the threads and the asynchronous reads that suit a medium. It does no I/O.
+    package func tune(for medium: Medium) {
+        // A hard disk has one arm; the second thread only keeps it busy between reads.
+        reads.withLock { $0.mostThreads = medium == .hdd ? 2 : 8 }
+        cache.setLending(medium == .ssd && folder.allowsAsyncReads)
     }
 
     package var space: FileSystemSpace { folder.space }
@@ -154,16 +163,13 @@ package final class PosixDisk: Sendable {
 
 // The threads.
 extension PosixDisk {
-    /// A hard disk has one arm; the second thread only keeps it busy between reads.
-    private var readThreads: Int { inventory.kind == .hdd ? 2 : 8 }
-
     func enqueue(read effect: DiskEffect) {
         var needsThread = false
         reads.change { reads in
             precondition(!reads.isClosing, "a closed disk")
             reads.waiting.append(effect)
             reads.outstanding += 1
-            needsThread = reads.threads < min(reads.outstanding, readThreads)
+            needsThread = reads.threads < min(reads.outstanding, reads.mostThreads)
             if needsThread { reads.threads += 1 }
             return 1
         }
@@ -184,8 +190,14 @@ extension PosixDisk {
             guard case .read(let operation, let file, let offset, let length)? = effect ?? nil
             else { return }
             let result = read(file, offset, length)
-            reads.withLock { $0.outstanding -= 1 }
+            let isSurplus = reads.withLock { reads -> Bool in
+                reads.outstanding -= 1
+                guard reads.threads > reads.mostThreads else { return false }
+                reads.threads -= 1
+                return true
+            }
             completion(operation, result)
+            if isSurplus { return }
         }
     }
     private func read(_ file: DiskFile, _ offset: Int, _ length: Int) -> DiskResult {

@@ -330,6 +330,7 @@ extension NodeLoop {
         case .send(let peer, let frame):
             send(frame, to: peer, now)
         case .measured(let measures): meter.hear(measures, counters.statistics)
+        case .medium(let medium): disk.tune(for: medium)
         case .address(let peer, let address):
             if peer != Self.peer(identity) { route(peer).move(to: address) }
         case .halt(let symptom):

@@ -59,6 +59,7 @@ package enum FrameKind: UInt16, Hashable, Sendable, CaseIterable {
     case partialReceipt = 105
     case keyListUpdate = 112
     case keyListRequest = 113
+    case mediumOrder = 120
 }
 
 /// One message on its way: its kind, the request it belongs to, and its bytes.

@@ -33,6 +33,8 @@ package enum NodeEffect: Hashable, Sendable {
     case measured([Measure])
     /// Sets the address of a master or chunk server.
     indirect case address(Peer, PeerAddress)
+    /// Tunes the disk's reads for this medium, instead of the detected one.
+    case medium(Medium)
     /// Stops the core. The process logs the reason and exits (S4, S9).
     case halt(String)
     /// Writes a line to the log. An alarm needs the attention of an operator.

@@ -146,7 +146,7 @@ package struct ServerReport: Message, Listed {
     package var connections: ConnectionCounts
     /// The version of the fence list that it keeps to.
     package var fences: UInt64
-    /// The medium that the server has detected, and what a witness knows of the masters' log (M22).
+    /// The medium for which the store is tuned, and what a witness knows of the masters' log (M22).
     /// They are the payload of the frame, which is empty if both have their defaults.
     package var medium = Medium.ssd
     package var mark: LogMark?

@@ -140,7 +140,7 @@ final class ModelMaster: CellEndpoint {
         case .send(let peer, let frame): network.send(frame, from: .master(id), to: peer)
         case .halt(let reason): network.meter.fail("master \(id) halted: \(reason)")
         case .report(let text, _): options.log?(network.now, "master \(id): \(text)")
-        case .address, .measured: break
+        case .address, .medium, .measured: break
         }
     }
 }

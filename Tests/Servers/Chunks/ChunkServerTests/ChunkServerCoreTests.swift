@@ -261,4 +261,21 @@ import Wire
         #expect(cell.halted == [victim])
         #expect(cell.servers[victim].disk.damage(data) > 0)
     }
+
+    @Test("An operator's medium reaches the store and the shell, in both directions")
+    func mediumOrders() {
+        var cell = TestCell()
+        func order(_ medium: Medium, disk index: Int) -> Medium? {
+            let frame = MediumOrder(disk: cell.disk(index), medium: medium).frame()
+            cell.servers[0].inbox.append(.frame(from: .master(TestCell.leader), frame))
+            cell.run(.milliseconds(10))
+            return cell.servers[0].core?.store.medium
+        }
+        let found: [Medium?] = [
+            order(.hdd, disk: 1), order(.hdd, disk: 0), order(.hdd, disk: 0), order(.ssd, disk: 0),
+        ]
+        let expected: [Medium?] = [.ssd, .hdd, .hdd, .ssd]
+        #expect(found == expected)
+        #expect(cell.servers[0].media == [.hdd, .ssd])
+    }
 }

@@ -247,7 +247,7 @@ struct LargeCell {
                 post(.frame(from: .server(Self.server(index)), frame), to: Int(other.rawValue) - 1)
             case .send(.client, let frame): replies[frame.request] = frame
             case .halt(let text), .report(let text, isAlarm: true): counts.alarms.append(text)
-            case .address, .measured, .report: break
+            case .address, .medium, .measured, .report: break
             }
         }
     }

@@ -132,6 +132,8 @@ struct TestCell {
         var receipt = VolumeReceipt()
         var partialReceipt: PartialReceipt?
         var set: SetReport?
+        /// The media for which its shell was told to tune the disk.
+        var media: [Medium] = []
     }
     var servers: [Server]
     var now = Instant.zero
@@ -237,6 +239,7 @@ struct TestCell {
                         .frame(from: .server(server(index)), frame))
                 }
             case .send(.client, let frame): replies[frame.request, default: []].append(frame)
+            case .medium(let medium): servers[index].media.append(medium)
             case .address, .measured: break
             case .halt:
                 halted.append(index)

@@ -41,6 +41,7 @@ struct FakeServer {
     var stalled: [SetID] = []
     var used: UInt64 = 1 << 30
     var flushTime: UInt32 = 0
+    var medium = Medium.ssd
 
     /// How many disks it had before this one.
     var replaced: UInt64 = 0
@@ -58,7 +59,7 @@ struct FakeServer {
         views = [:]
     }
     var report: ServerReport {
-        ServerReport(
+        var report = ServerReport(
             server: id, name: "chunkserver-\(place ?? id)", rack: "",
             address: PeerAddress(
                 network: "127.0.0.1:\(place ?? id)", socket: "", machine: machine ?? "host\(id)"),
@@ -69,6 +70,8 @@ struct FakeServer {
                     flushTime: flushTime, hasFailed: false, scrub: scrub, space: space)
             ], sets: sets.keys.sorted().map { sets[$0]! }, dropped: dropped, cut: [],
             connections: connections, fences: fences.version)
+        report.medium = medium
+        return report
     }
     mutating func obey(_ orders: ServerOrders) {
         isRemoved = orders.isRemoved
@@ -365,6 +368,11 @@ final class MasterGroup {
                 if notice.wantsReceipt { confirm(notice.lastBarrier, by: server, to: index) }
             }
             if let probe = try? PathProbe(frame) { answer(probe, from: index) }
+            if let order = try? MediumOrder(frame),
+                let place = servers.firstIndex(where: { $0.disk == order.disk })
+            {
+                servers[place].medium = order.medium
+            }
             guard let orders = try? ServerOrders(frame) else { return }
             observeOrders(server, orders)
             guard let place = servers.firstIndex(where: { $0.id == server }), servers[place].isUp
@@ -383,7 +391,7 @@ final class MasterGroup {
         case .report(let text, let isAlarm):
             logLines.append(text)
             if isAlarm { alarms.append(text) }
-        case .address, .measured: break
+        case .address, .medium, .measured: break
         }
     }
 

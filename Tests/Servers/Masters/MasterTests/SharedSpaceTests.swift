@@ -120,4 +120,18 @@ import Wire
         let moved = try #require(new.chunks.first)
         #expect(group.change(session, 3, .reallocate(moved)) == .failed(.noSpace))
     }
+
+    @Test("A disk gets the medium that an operator has set, and again after each restart")
+    func medium() throws {
+        let group = MasterGroup(masters: 1, servers: 2, goal: 1)
+        group.run(milliseconds: 1_000)
+        let session = try #require(group.openSession(1))
+        let choice = Operation.setMedium(group.servers[0].disk, .hdd, isDetected: false)
+        #expect(group.change(session, 1, .operate(choice)) == .done)
+        for _ in 0..<2 {
+            group.run(milliseconds: 200)
+            #expect(group.servers.map(\.medium) == [.hdd, .ssd])
+            group.servers[0].medium = .ssd
+        }
+    }
 }

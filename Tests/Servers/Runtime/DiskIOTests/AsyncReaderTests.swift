@@ -31,7 +31,7 @@ private final class Loop {
     private var last: UInt64 = 0
 
     init(
-        in parent: String = "/tmp", _ shared: Shared = Shared(),
+        in parent: String = "/tmp", _ shared: Shared = Shared(), medium: Medium = .ssd,
         system: @escaping AIOContext.System = AIOContext.kernel
     ) throws {
         self.shared = shared
@@ -41,6 +41,7 @@ private final class Loop {
             clock: { shared.now.withLock { $0 } },
             completion: { operation, result in shared.results.withLock { $0[operation] = result } })
         reader = AsyncReader(disk, system: system)
+        disk.tune(for: medium)
         let pieces = [Self.content[...]]
         _ = wait(start { .write($0, Self.segment, offset: 0, pieces: pieces, durable: true) })
     }
@@ -84,13 +85,25 @@ private final class Loop {
     }
 }
 
-@Suite(.enabled(if: Loop.isSupported, "needs AIO, and /tmp on ext4 or XFS on a solid-state disk"))
+@Suite(.enabled(if: Loop.isSupported, "needs AIO, and /tmp on ext4 or XFS"))
 struct AsyncReaderTests {
     @Test("Reads of up to a block's record take no thread; larger and short ones do")
     func sizes() throws {
         let loop = try Loop()
         #expect(loop.check([0..<1, 511..<513, 8_192..<12_288, 3_800..<3_800 + 65_800]) == 4)
         #expect(loop.check([0..<100_000, 131_000..<132_000, 200_000..<200_100]) == 0)
+    }
+
+    @Test("The reads follow a change of the medium, also those of open files")
+    func media() throws {
+        let loop = try Loop(medium: .hdd)
+        #expect(loop.check() + loop.check() == 0)
+        loop.disk.tune(for: .ssd)
+        // A thread prepares the file at its next use.
+        _ = loop.check()
+        #expect(loop.check() == 1)
+        loop.disk.tune(for: .hdd)
+        #expect(loop.check() == 0)
     }
 
     @Test("The threads take the reads for which there is no buffer")

@@ -110,6 +110,17 @@ extension ChunkServerCore {
         store.scrub(orders.scrub, now: now)
     }
 
+    mutating func takeMedium(_ frame: Frame, from master: MasterID) {
+        guard let order = try? MediumOrder(frame) else {
+            return alarm("invalid medium order from master \(master)")
+        }
+        guard order.disk == disk, order.medium != store.medium else { return }
+        store.tune(for: order.medium)
+        effects.append(.medium(order.medium))
+        let text = "disk \(disk) is tuned for the medium \(order.medium), which an operator has set"
+        effects.append(.report(text, isAlarm: false))
+    }
+
     /// A write or flush failed: the leader hears of it, and the process ends (S4).
     mutating func fail(_ reason: String) {
         let wasServing = phase == .serving

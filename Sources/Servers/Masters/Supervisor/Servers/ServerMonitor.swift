@@ -110,7 +110,11 @@ package struct ServerMonitor: Sendable {
     private mutating func recordMedium(of report: ServerReport, _ context: inout MasterContext) {
         for disk in report.disks.map(\.disk) {
             let known = context.disk(disk)
-            guard known?.isMediumFixed != true, known?.medium ?? .ssd != report.medium else {
+            let medium: Medium = known?.medium ?? .ssd
+            guard medium != report.medium else { continue }
+            guard known?.isMediumFixed != true else {
+                let order = MediumOrder(disk: disk, medium: medium)
+                if context.isUpgraded { context.send(.server(report.server), order.frame()) }
                 continue
             }
             table.update(report.server) { $0.isRegistering = true }

@@ -62,6 +62,12 @@ struct ReadTable: Sendable {
 extension DiskStore {
     package var medium: Medium { reads.scheduler.kind }
 
+    /// Replaces the detected medium. Reads in progress are not affected.
+    package mutating func tune(for medium: Medium) {
+        reads.scheduler.kind = medium
+        log.prewriting.isRotational = medium == .hdd
+    }
+
     /// Reads blocks of a chunk. The answer is `.read` with the token, now or later. Prepared
     /// records up to `through` count as committed. If a record moves during the read, the read
     /// restarts; with `isExact`, it returns the block as damaged instead.

@@ -44,13 +44,13 @@ struct ReadScheduler: Sendable {
     /// Bytes after which a run yields. A hard disk transfers them in the time of four seeks.
     private static let runLimit = 8 << 20
 
-    let kind: Medium
+    var kind: Medium
     /// Reads in flight.
-    private let depth: Int
+    private var depth: Int { kind == .hdd ? 2 : 32 }
     /// A read takes no more parts once it has this many bytes.
-    private let joinLimit: Int
+    private var joinLimit: Int { kind == .hdd ? 4 << 20 : Limits.diskWrite / 2 }
     /// Bytes between two parts that are read rather than skipped.
-    private let gap: Int
+    private var gap: Int { kind == .hdd ? 128 << 10 : ReadTable.gap }
     /// Ascending by segment and offset.
     private var waiting: [Waiting] = []
     private var inFlight: [DiskOperation: Read] = [:]
@@ -67,13 +67,7 @@ struct ReadScheduler: Sendable {
     private var detours: [(job: UInt64, position: (UInt32, Int))] = []
     private var mayDetour = true
 
-    init(_ kind: Medium) {
-        self.kind = kind
-        switch kind {
-        case .hdd: (depth, joinLimit, gap) = (2, 4 << 20, 128 << 10)
-        case .ssd: (depth, joinLimit, gap) = (32, Limits.diskWrite / 2, ReadTable.gap)
-        }
-    }
+    init(_ kind: Medium) { self.kind = kind }
 
     var isIdle: Bool { inFlight.isEmpty }
     func owns(_ operation: DiskOperation) -> Bool { inFlight[operation] != nil }
