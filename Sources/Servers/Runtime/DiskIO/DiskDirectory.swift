@@ -31,6 +31,7 @@ enum DiskAccess {
 
 /// The file system of a disk. All values are 0 if the system does not tell.
 package struct FileSystemSpace: Sendable {
+    /// The same for all directories that share their free space.
     package var fileSystem: UInt64 = 0
     /// The bytes that new files can take: none without a free inode.
     package var free: UInt64 = 0
@@ -48,6 +49,7 @@ struct DiskDirectory {
     /// Whether an `AsyncReader` may read the segments, if the medium is solid state.
     private(set) var allowsAsyncReads = false
     private var isReadOnly = false
+    private var pool: UInt64?
 
     /// Makes the folder where it is not there, and takes its lock. With `mayBeReadOnly`, a used
     /// folder on a read-only file system opens too.
@@ -58,6 +60,7 @@ struct DiskDirectory {
             directory = try OwnedDescriptor(path, O_RDONLY | O_DIRECTORY)
             segments = try OwnedDescriptor(path + "/segments", O_RDONLY | O_DIRECTORY)
             (access, isReadOnly) = (.cached, true)
+            pool = Hardware.pool(of: directory)
             return
         }
         try Self.makeFolder(path)
@@ -72,6 +75,7 @@ struct DiskDirectory {
         try segments.sync(path + "/segments")
         segments.keepSpace()
         access = Self.probe(path + "/probe")
+        pool = Hardware.pool(of: directory)
         allowsAsyncReads = access != .cached && Hardware.readsWithoutWaiting(in: segments)
     }
 
@@ -111,9 +115,11 @@ struct DiskDirectory {
         guard statvfs(path, &system) == 0 else { throw Self.failed("statvfs", path) }
         let free = UInt64(system.f_bavail) * UInt64(system.f_frsize)
         let most = limit ?? .max
+        var status = stat()
+        let device: UInt64 = fstat(directory.number, &status) == 0 ? UInt64(status.st_dev) : 0
         return DiskInventory(
             files: files, capacity: min(most, free + used), limit: most,
-            kind: Hardware.kind(ofDevice: space.fileSystem), hostMemory: Hardware.memory,
+            kind: Hardware.kind(ofDevice: device), hostMemory: Hardware.memory,
             isReadOnly: isReadOnly)
     }
 
@@ -139,7 +145,7 @@ struct DiskDirectory {
         // A file system without a limit on inodes reports a total of 0.
         let lacksInodes = system.f_files > 0 && system.f_favail == 0
         return FileSystemSpace(
-            fileSystem: UInt64(status.st_dev),
+            fileSystem: pool ?? UInt64(status.st_dev),
             free: lacksInodes ? 0 : UInt64(system.f_bavail) * UInt64(system.f_frsize),
             lacksInodes: lacksInodes)
     }

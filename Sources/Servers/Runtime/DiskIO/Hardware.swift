@@ -63,6 +63,34 @@ package enum Hardware {
             || virtualModels.contains { model.hasPrefix($0) }
     }
 
+    /// A number for the ZFS pool or the btrfs file system of a directory; nil on other systems.
+    /// Their datasets and subvolumes have their own device numbers, but share the free space.
+    static func pool(of directory: OwnedDescriptor) -> UInt64? {
+        let line = lines(of: "/proc/self/fdinfo/\(directory.number)").first {
+            $0.hasPrefix("mnt_id:")
+        }
+        guard let mount = line?.split(whereSeparator: \.isWhitespace).last else { return nil }
+        return pool(ofMount: mount, in: lines(of: "/proc/self/mountinfo"))
+    }
+
+    /// `table` has the lines of mountinfo. It shows all subvolumes with their file system's device.
+    package static func pool(ofMount id: Substring, in table: [Substring]) -> UInt64? {
+        guard let line = table.first(where: { $0.hasPrefix("\(id) ") }) else { return nil }
+        let fields: [Substring] = line.split(separator: " ")
+        guard let end = fields.firstIndex(of: "-"), end > 2, end + 2 < fields.count else {
+            return nil
+        }
+        let name: String
+        switch fields[end + 1] {
+        case "zfs": name = "zfs " + String(fields[end + 2].prefix { $0 != "/" })
+        case "btrfs": name = "btrfs " + String(fields[2])
+        default: return nil
+        }
+        // No device number has the highest bit.
+        let flag: UInt64 = 1 << 63
+        return flag | UInt64(Checksum(of: Array(name.utf8)).value)
+    }
+
     /// Whether a directory is on ext4 or XFS. Some other file systems accept RWF_NOWAIT, but read
     /// metadata or even the data before io_submit returns.
     static func readsWithoutWaiting(in directory: OwnedDescriptor) -> Bool {
@@ -93,11 +121,15 @@ package enum Hardware {
         lines(of: path).first.flatMap { UInt64($0) }
     }
 
-    /// The lines of a short file; none if it cannot be read.
+    /// The lines of a file; none if it cannot be read.
     private static func lines(of path: String) -> [Substring] {
         guard let file = try? OwnedDescriptor(path, O_RDONLY) else { return [] }
-        var text = [UInt8](repeating: 0, count: 4_096)
-        let count = withExtendedLifetime(file) { read(file.number, &text, text.count) }
-        return String(decoding: text.prefix(max(0, count)), as: UTF8.self).split(separator: "\n")
+        defer { withExtendedLifetime(file) {} }
+        var text: [UInt8] = []
+        var part = [UInt8](repeating: 0, count: 4_096)
+        while case let count = read(file.number, &part, part.count), count > 0 {
+            text += part.prefix(count)
+        }
+        return String(decoding: text, as: UTF8.self).split(separator: "\n")
     }
 }

@@ -53,6 +53,12 @@ import Wire
         let after = try #require(group.status()).servers.flatMap(\.disks).map(\.capacity)
         #expect(after[3] == 100 * gib)
         #expect(after[2] == gib + part(15))
+
+        // The quota of one dataset takes nothing from the others of its pool.
+        group.servers[0].space = DiskSpace(fileSystem: 7, free: 0)
+        group.run(milliseconds: 500)
+        let limited = try #require(group.status()).servers.flatMap(\.disks).map(\.capacity)
+        #expect(limited[0] == gib && limited[2] == gib + part(15))
     }
 
     @Test("Whoever has just begun to lead does not call the cell full")

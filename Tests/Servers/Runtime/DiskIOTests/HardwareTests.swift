@@ -83,4 +83,21 @@ private final class SampleDevices {
             #expect(kind == disk.kind, "\(disk.vendor)")
         }
     }
+
+    @Test("The datasets of a ZFS pool, and the subvolumes of a btrfs, are one file system")
+    func pools() {
+        let table: [Substring] = [
+            "11 1 0:51 / /a rw shared:7 - zfs tank/a rw,xattr",
+            "12 1 0:52 / /b rw - zfs tank rw,xattr",
+            "13 1 0:53 / /c rw shared:9 master:2 - zfs other/a rw,xattr",
+            "14 1 0:40 /one /d rw - btrfs /dev/sdb rw,subvol=/one",
+            "15 1 0:40 /two /e rw - btrfs /dev/sdb rw,subvol=/two",
+            "1 0 8:1 / / rw - ext4 /dev/sda1 rw",
+        ]
+        let ids: [Substring] = ["11", "12", "13", "14", "15", "1", "16"]
+        let pools: [UInt64?] = ids.map { Hardware.pool(ofMount: $0, in: table) }
+        #expect(pools[0] == pools[1] && pools[3] == pools[4])
+        #expect(pools[5] == nil && pools[6] == nil)
+        #expect(Set(pools).count == 4)
+    }
 }
