@@ -83,4 +83,25 @@ import Wire
         #expect(text.hasPrefix("MARTLET WARNING: DISK_UNUSED, NO_INODES\n"))
         #expect(text.contains("server-1 cannot create files") && !text.contains("\nMARTLET OK"))
     }
+
+    @Test("A full disk is blamed on other files only if they have taken its space")
+    func otherFiles() throws {
+        func text(other: UInt64, free: UInt64) throws -> String {
+            var cell = SampleCell()
+            cell.full = [2]
+            cell.space = DiskSpace(fileSystem: 7, free: free)
+            var overview = cell.overview
+            let own: UInt64 = 1 << 40
+            overview.otherFiles = overview.findOtherFiles { _ in
+                [Measure(.fileSystemUsed, own + other), Measure(.diskAllocated, own)]
+            }
+            return try HealthReport(overview, UnaskedLeader()).text
+        }
+        let filled = try text(other: 1 << 42, free: 0)
+        #expect(filled.contains("DISK_FULL: server-2 full") && filled.contains("du -x"))
+        #expect(filled.contains("other files use") && filled.contains("file system of server-2"))
+        #expect(try !text(other: 1 << 30, free: 0).contains("other files"))
+        // The disk has reached its own --capacity.
+        #expect(try !text(other: 1 << 42, free: 1 << 41).contains("other files"))
+    }
 }

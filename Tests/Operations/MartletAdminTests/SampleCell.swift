@@ -13,6 +13,8 @@ struct SampleCell {
     var serverCount: UInt64 = 4
     /// The servers whose disks are full.
     var full: Set<UInt64> = []
+    /// The file system of each disk, on its own host.
+    var space = DiskSpace()
     /// Servers that have the name and the address of another one.
     var places: [UInt64: UInt64] = [:]
 
@@ -30,7 +32,7 @@ struct SampleCell {
         let disk = DiskReport(
             disk: DiskID(rawValue: 100 + number), incarnation: Incarnation(rawValue: 1),
             capacity: 1 << 40, used: full.contains(number) ? 1 << 40 : stored, stored: stored,
-            logical: 2 * stored, recentBytes: 0, hasFailed: false)
+            logical: 2 * stored, recentBytes: 0, hasFailed: false, space: space)
         return ServerStatus(
             id: ServerID(rawValue: 200 + number), name: "server-\(places[number] ?? number)",
             rack: "",

@@ -19,6 +19,8 @@ package struct CellOverview: Sendable {
     package var gray = GrayFaults()
     package var space = SpaceFacts()
     package var hosts = HostFacts()
+    /// The bytes of other programs on the file systems of the disks that they have filled.
+    package var otherFiles: [DiskID: UInt64] = [:]
     /// The network addresses that accept connections although their servers are down.
     package var listening: Set<String> = []
     /// Sorted by name.

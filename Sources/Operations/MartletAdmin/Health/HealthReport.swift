@@ -51,6 +51,7 @@ package struct HealthReport: PlainReport {
         if case .grayFaults(let gray) = try admin.reply(to: .grayFaults) { overview.gray = gray }
         if case .space(let space) = try admin.reply(to: .space) { overview.space = space }
         overview.hosts = try admin.hosts(of: overview)
+        overview.otherFiles = overview.findOtherFiles(in: admin.target)
         overview.listening = overview.findListeners()
         try self.init(
             overview, admin, try DamagedFile.all(overview, admin, withPaths: withPaths),
@@ -92,10 +93,12 @@ package struct HealthReport: PlainReport {
             !mutes.contains { $0.code == finding.code.rawValue }
         }.map { finding in
             let subjects = words.subjects(finding)
+            let others = overview.otherFilesText(for: finding)
             return Line(
                 code: finding.code, severity: overview.severity(of: finding),
-                cause: words.cause(finding, subjects: subjects),
-                next: overview.space.remedies(for: finding.code) + words.next(finding),
+                cause: words.cause(finding, subjects: subjects) + others.cause,
+                next: others.next + overview.space.remedies(for: finding.code)
+                    + words.next(finding),
                 subjects: subjects,
                 files: affected[finding.code] ?? [])
         }

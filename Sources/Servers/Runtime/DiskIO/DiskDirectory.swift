@@ -36,6 +36,8 @@ package struct FileSystemSpace: Sendable {
     /// The bytes that new files can take: none without a free inode.
     package var free: UInt64 = 0
     package var lacksInodes = false
+    /// The bytes that the files of all programs take.
+    package var used: UInt64 = 0
 }
 
 /// An open folder. Paths and the lock; it holds no other state.
@@ -144,10 +146,11 @@ struct DiskDirectory {
         }
         // A file system without a limit on inodes reports a total of 0.
         let lacksInodes = system.f_files > 0 && system.f_favail == 0
+        let used = UInt64(system.f_blocks - min(system.f_blocks, system.f_bfree))
         return FileSystemSpace(
             fileSystem: pool ?? UInt64(status.st_dev),
             free: lacksInodes ? 0 : UInt64(system.f_bavail) * UInt64(system.f_frsize),
-            lacksInodes: lacksInodes)
+            lacksInodes: lacksInodes, used: used * UInt64(system.f_frsize))
     }
 
     /// Whether the open segments directory is missing from its path. A restart would then not find

@@ -329,7 +329,8 @@ extension NodeLoop {
             if reader?.add(effect) != true { disk.perform(effect) }
         case .send(let peer, let frame):
             send(frame, to: peer, now)
-        case .measured(let measures): meter.hear(measures, counters.statistics)
+        case .measured(let measures):
+            meter.hear(measures + [Measure(.fileSystemUsed, disk.space.used)], counters.statistics)
         case .medium(let medium): disk.tune(for: medium)
         case .address(let peer, let address):
             if peer != Self.peer(identity) { route(peer).move(to: address) }

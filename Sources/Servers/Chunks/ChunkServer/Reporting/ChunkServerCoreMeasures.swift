@@ -11,6 +11,7 @@ extension ChunkServerCore {
         let primaries = sets.servingCount
         return [
             Measure(.diskCapacity, store.usable), Measure(.diskUsed, store.living),
+            Measure(.diskAllocated, store.allocated),
             Measure(.stored, usage.stored), Measure(.content, usage.logical),
             Measure(.refusesData, store.fill == .full ? 1 : 0),
             Measure(.waiting, UInt64(pending.count)), Measure(.unpermitted, clients.unpermitted),

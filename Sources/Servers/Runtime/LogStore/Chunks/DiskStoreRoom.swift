@@ -102,6 +102,8 @@ extension DiskStore {
         guard hasRoom(forData: Limits.framePayload), log.refusal == nil else { return living }
         return reachable(of: max(living, log.totalBytes - reserve - bytes))
     }
+    /// The bytes of the existing segments.
+    package var allocated: UInt64 { log.madeBytes }
     /// The bytes of new data that fit into the existing segments.
     package var spare: UInt64 {
         let kept = living + reserve(of: log.madeBytes)
