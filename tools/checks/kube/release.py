@@ -102,6 +102,9 @@ def values() -> None:
         ("kind: ResourceQuota", "priorityQuota=true"),
     ]:
         expect((text, text in render(cell, *settings)), (text, True))
+    separate = "requiredDuringScheduling"
+    expect(render(cell).count(separate), len(SERVERS))
+    expect(separate in render(cell, "cell.antiAffinity=preferred"), False)
     plain = render("masters={a,b:7000,[::1]}", "storageClass.parameters.files=1000000")
     expect([kind in plain for kind in ("StatefulSet", "Job", "VolumeSnapshotClass")], [False] * 3)
     expect('files: "1000000"' in plain, True)

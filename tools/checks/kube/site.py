@@ -32,7 +32,7 @@ def helm(*words: str, namespace: str = NAMESPACE) -> str:
     small = {"resources": {"requests": {"cpu": "1m", "memory": "1Mi"}}}
     values = {
         "sidecars": {name: TEST_IMAGE for name in ("provisioner", "resizer", "snapshotter")},
-        "cell": {"masters": small, "chunkservers": small},
+        "cell": {"antiAffinity": "preferred", "masters": small, "chunkservers": small},
     }
     files = ["--values=-", *(f"--values={file}" for file in STATE.glob("values.yaml"))]
     command = ["helm", words[0], "martlet", str(CHART), f"--namespace={namespace}", *files]

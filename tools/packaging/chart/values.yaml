@@ -58,7 +58,7 @@ controller:
   tolerations: []
 
 sidecars:
-  provisioner: registry.k8s.io/sig-storage/csi-provisioner:v6.1.1
+  provisioner: registry.k8s.io/sig-storage/csi-provisioner:v6.1.2
   resizer: registry.k8s.io/sig-storage/csi-resizer:v2.0.0
   snapshotter: registry.k8s.io/sig-storage/csi-snapshotter:v8.4.0
   resources:
@@ -84,8 +84,9 @@ cell:
   enabled: false
   # The replicas of each chunk in a new cell.
   goal: 3
-  # With `required`, no two servers of a role share a node. Use it in production.
-  antiAffinity: preferred
+  # With `required`, no two servers of a role share a node. With `preferred`, they can, so the cell
+  # fits a cluster with fewer nodes, but one node can have a quorum or all replicas of a file.
+  antiAffinity: required
   # A node label, such as topology.kubernetes.io/zone. The servers of each role spread evenly over it.
   spreadOver: ""
   priorityClassName: system-cluster-critical
