@@ -16,6 +16,7 @@ import ClientData
 import ClientSessions
 import Glibc
 import Platform
+import Wire
 
 /// The copy of each uploaded file, for its additional hard links.
 final class Uploaded: Sendable {

@@ -1,6 +1,6 @@
 // What the kernel reports about a disk's device and the host's memory.
 
-import Base
+package import Base
 import Glibc
 
 package enum Hardware {
