@@ -56,7 +56,7 @@ extension BlockRead {
 
 enum BlockAnswer<Content> {
     case content(Content)
-    /// Every replica that was asked has a wrong checksum, on disk or in transit.
+    /// Every replica that was asked has a wrong checksum, or the chunk is doubtful or lost.
     case damaged
     /// The file has changed, or the session has ended. No other replica can help.
     case outdated, fenced
@@ -80,16 +80,18 @@ final class BlockSource: Sendable {
     private let pool: ConnectionPool
     private let sender: ReadSender
     let stripes: StripeReader
+    let clearances: Clearances
 
     init(metadata: MetadataClient, routes: SetRoutes, pool: ConnectionPool) {
         (self.metadata, self.routes, self.pool) = (metadata, routes, pool)
         sender = ReadSender(routes: routes, pool: pool)
         stripes = StripeReader(metadata: metadata, sender: sender)
+        clearances = Clearances(metadata: metadata, routes: routes)
     }
 
     // MARK: Requests
 
-    /// Returns nil unless the location of the set and the permit are cached.
+    /// Returns nil unless the location of the set, the permit and any clearance are cached.
     func request(for read: BlockRead, in session: ClientSession) -> ReadRequest? {
         metadata.masters.cachedPermits(.read, on: CollectionOfOne(read.chunk), session)
             .flatMap { request(for: read, $0, session) }
@@ -98,7 +100,9 @@ final class BlockSource: Sendable {
     private func request(for read: BlockRead, _ permits: [Permit], _ session: ClientSession)
         -> ReadRequest?
     {
-        guard let view = routes.view(of: read.set) else { return nil }
+        guard let view = routes.view(of: read.set), clearances.allows(read.chunk, in: view) else {
+            return nil
+        }
         return ReadRequest(
             context: ChunkContext(
                 set: read.set, epoch: view.configuration.epoch, session: session.id,
@@ -149,6 +153,12 @@ final class BlockSource: Sendable {
             (replica.map { [$0] } ?? view.map(routes.readers) ?? [])[...]
         }
         var answers: [BlockAnswer<Content>] = views.map { $0 == nil ? .unavailable : .damaged }
+        for (index, read) in reads.enumerated() where views[index]?.isDoubted == true {
+            let verdict = try clearances.verdict(
+                on: LayoutChunk(chunk: read.chunk, set: read.set), deadline)
+            guard verdict != .intact else { continue }
+            (answers[index], untried[index]) = (verdict == .pending ? .unavailable : .damaged, [])
+        }
         while true {
             var calls: [(index: Int, call: ReplicaCall)] = []
             for (index, read) in reads.enumerated() {

@@ -128,6 +128,7 @@ package final class FileMetadata: Sendable {
             if case .at(let place) = try locate(chunk, of: node, deadline) {
                 // No data is sent for a file whose creation is not yet committed.
                 try metadata.commitJournal(.creation(of: node.inode), deadline)
+                try layers.clearances.require(place, deadline)
                 if try announceOverwrites(of: node, deadline) { return place }
                 continue
             }

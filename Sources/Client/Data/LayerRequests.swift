@@ -69,6 +69,7 @@ struct LayerRequests: Sendable {
         let since = BootClock.now()
         while !pending.isEmpty {
             try prepare(round, [layer.set], since: since, &retry, deadline)
+            if !layer.chunk.isShard { try source.clearances.require(layer.place, deadline) }
             guard round < Self.rounds, let view = routes.view(of: layer.set),
                 let primary = SetRoutes.primary(of: view),
                 let context = try context(layer, cuts, view, session, deadline)

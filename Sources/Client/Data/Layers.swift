@@ -79,6 +79,8 @@ package final class Layers: Sendable {
     /// The shards of coded layers.
     package var stripes: StripeReader { requests.source.stripes }
 
+    var clearances: Clearances { requests.source.clearances }
+
     // MARK: Chains
 
     /// Queries the layers of a chunk. A restricted client also gets read permits. Errors: stale.
@@ -135,7 +137,7 @@ package final class Layers: Sendable {
                     chain = confirmed
                     continue
                 }
-                if empty.contains(where: { layers[$0].bounds.mustExist }) { throw .io }
+
             }
             maps.withLock { maps in
                 for position in unknown where layers[position].bounds.isFrozen {

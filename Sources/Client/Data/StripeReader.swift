@@ -227,7 +227,7 @@ package final class StripeReader: Sendable {
         return results
     }
 
-    /// Whether the masters still need the stripe in this group.
+    /// Whether the masters still need the layer in this form.
     package func isInUse(_ layer: ChunkLayer, _ deadline: Deadline) throws(FileError) -> Bool {
         try metadata.ask(.volume(.stripe(layer)), deadline) == .isInUse(true)
     }

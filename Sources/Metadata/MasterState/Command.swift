@@ -120,5 +120,7 @@ package struct Command: Hashable, Sendable {
         case createGroup(GroupClass, [DiskID?], replacing: SetID?)
         /// Closes an unused group, or removes one whose closing is archived. -> done or conflict
         case endGroup(SetID)
+        /// Records verdicts on chunks, and closes inquiries (L4). -> done
+        case judge(Verdicts)
     }
 }

@@ -74,6 +74,7 @@ extension Command {
         case .coldBarrier(let volume): writer.put(tag: 43, volume)
         case .createGroup(let kind, let disks, let old): writer.put(tag: 44, kind, disks, old)
         case .endGroup(let group): writer.put(tag: 45, group)
+        case .judge(let verdicts): writer.put(tag: 48, verdicts)
         case .sparingTick(let ending, let silent): writer.put(tag: 47, ending, silent)
         }
     }
@@ -149,6 +150,7 @@ extension Command {
         case 43: action = try .coldBarrier(reader.get())
         case 44: action = try .createGroup(reader.get(), reader.get(), replacing: reader.get())
         case 45: action = try .endGroup(reader.get())
+        case 48: action = try .judge(reader.get())
         case 47: action = try .sparingTick(ending: reader.get(), silent: reader.get())
         default: throw .invalid(field: "command", value: UInt64(tag))
         }

@@ -32,6 +32,7 @@ package struct MasterState: Sendable {
     package internal(set) var rebalancer = Rebalancer()
     package internal(set) var scrubs = ScrubSchedule()
     package internal(set) var restore = RestoreState()
+    @Indirect package internal(set) var doubts = DoubtTable()
     package internal(set) var archive = ArchiveState()
     package internal(set) var settings = SettingsTable()
     package internal(set) var events = EventLog()
@@ -120,6 +121,7 @@ package struct MasterState: Sendable {
         case .createGroup(let groupClass, let disks, let old):
             return createGroup(groupClass, on: disks, replacing: old)
         case .endGroup(let group): return endGroup(group)
+        case .judge(let verdicts): record(verdicts)
         case .scheduledSnapshot(let volume, let identity):
             return tree.takeScheduledSnapshot(of: volume, identity: identity, context)
         }
@@ -134,8 +136,16 @@ package struct MasterState: Sendable {
             return .failed(.accessDenied)
         }
         if change.isAudited { events.author = sessions.records[session]?.label }
+        guard case .volume(.bypass(let bypass)) = change else {
+            return applyOnce(session, number, firstIncomplete, change)
+        }
+        // The pins include the skipped layers that the bypass does not release, because the removal
+        // of a snapshot may release them before the bypass is archived (A4).
+        let shards = bypass.skipped.compactMap { tree.frozenLayer($0)?.stripe?.shard(0).chunk }
         let outcome = applyOnce(session, number, firstIncomplete, change)
-        if case .done = outcome { archive.pinLayers(of: change, in: applied) }
+        if outcome == .done {
+            for chunk in bypass.skipped + shards { archive.pin(chunk, in: applied) }
+        }
         return outcome
     }
 
@@ -151,6 +161,7 @@ package struct MasterState: Sendable {
         for order in orders {
             guard let drop = tree.confirmDrop(order) else { continue }
             cluster.removeChunks(drop.chunks.count, from: drop.set)
+            doubts.forget(drop)
         }
     }
 
@@ -205,10 +216,14 @@ package struct MasterState: Sendable {
         events.note(.leader, UInt64(master.rawValue))
     }
 
-    private mutating func raise(_ new: UInt16) {
+    mutating func raise(_ new: UInt16) {
         guard !rules.includes(format: new) else { return }
         let isFirst = !rules.has(.events)
         settings.raise(format: new)
+        if rules.isUpgraded {
+            inquireIntoEarlierLosses()
+            tree.reviewColdData()
+        }
         events.advance(to: date, rules: rules)
         events.note(.format, UInt64(new))
         // Format 0 has no events, so the start of the current leader was not recorded.

@@ -36,6 +36,8 @@ extension MasterState {
             case .abandonSet(let set, let epoch, let chunks, let disk):
                 return try abandon(set, epoch, chunks: chunks, on: disk)
             case .auditSet(let set): try cluster.noteLostWrites(of: set)
+            case .doubtSet(let set, let number): try doubt(set, intactThrough: number)
+            case .acceptFiles(let files): accept(files)
             case .setMedium(let disk, let medium, let isDetected):
                 try cluster.setMedium(of: disk, to: medium, isDetected: isDetected, &events)
             case .together(let operations, _): try operateTogether(operations)
@@ -169,6 +171,7 @@ extension MasterState {
         else { throw Refusal(.changedSet, set.rawValue) }
         let next = isHeld ? restore.firstEpoch(of: set, above: epoch) : epoch.next
         if isHeld { restore.noteAdopted(set, base: epoch) }
+        doubts.forget(set)
         events.note(.lossAccepted, set.rawValue)
         return .set(cluster.abandon(old, in: next, on: disk, at: time))
     }

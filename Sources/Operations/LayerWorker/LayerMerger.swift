@@ -9,7 +9,9 @@
 //  3. A damaged block fails the job. Only a block that an operator has given up is copied as lost.
 //  4. An empty layer may have been deleted with its whole chain, which a reader may still use. The
 //     masters then confirm the target before any fill. An empty target is filled only while its set
-//     would remember a later deletion.
+//     would remember a later deletion. An empty lower layer may have become a stripe, so the masters
+//     confirm it too.
+//  5. A stripe never changes. A merge into one is a new encoding, and a later job bypasses (E20).
 
 import Base
 import Blocks
@@ -21,15 +23,13 @@ struct LayerMerger: Sendable {
     /// The blocks that are read before they are written: 4 MiB.
     private static let batch = 64
 
-    private let metadata: MetadataClient
-    private let data: DataPath
-    private let cancellation: Cancellation
+    private let encoder: LayerEncoder
 
-    init(metadata: MetadataClient, data: DataPath, cancellation: Cancellation) {
-        (self.metadata, self.data, self.cancellation) = (metadata, data, cancellation)
-    }
+    init(_ encoder: LayerEncoder) { self.encoder = encoder }
 
-    private var deadline: Deadline { Deadline(LayerWorker.stepTimeout, cancellation) }
+    private var metadata: MetadataClient { encoder.metadata }
+    private var data: DataPath { encoder.data }
+    private var deadline: Deadline { Deadline(LayerWorker.stepTimeout, encoder.cancellation) }
 
     /// Errors: io (a layer is damaged or lost), noSpace, interrupted, timedOut.
     func merge(_ layers: [ChunkLayer], next: ChunkID?) throws(FileError) -> JobResult {
@@ -77,6 +77,11 @@ struct LayerMerger: Sendable {
                 let following = layers[plan.target + 1].chunk
                 guard try bypass([], from: target, next: following, .none) else { return .outdated }
             }
+            guard target.stripe == nil || plan.copies.isEmpty else {
+                let inherited = plan.copies.map { (Int($0.block), layers[$0.source]) }
+                return try encoder.encode(
+                    target.chunk, inheriting: Dictionary(uniqueKeysWithValues: inherited))
+            }
             let claim = usesReserve ? ReserveClaim(target: target, layers: data.layers) : nil
             try claim?.acquire(plan.copiedBytes(maps: maps.map(\.stored)), deadline)
             // A release fails only if the worker stops. The claim then expires.
@@ -98,7 +103,7 @@ struct LayerMerger: Sendable {
         var bypass = LayerBypass(
             target: target.chunk, skipped: skipped.map(\.chunk), next: next,
             number: SetNumber(set: target.set, number: number))
-        bypass.stripe = skipped.last?.stripe?.id ?? .none
+        bypass.stripe = StripeID.sum(skipped.compactMap(\.stripe?.id))
         return try metadata.change(.volume(.bypass(bypass)), deadline) == .done
     }
 
@@ -108,8 +113,12 @@ struct LayerMerger: Sendable {
             guard let map = try data.layers.blockMaps(of: [layers[position]], deadline)?[0] else {
                 return nil
             }
-            // A bypass would hide that a layer is lost.
-            if map.isEmpty, layers[position].bounds.mustExist { throw .io }
+            // The blocks of a lower layer must not pass one whose replicas have made way for a stripe.
+            if map.isEmpty, position > 0, position < layers.count - 1,
+                try !data.layers.stripes.isInUse(layers[position], deadline)
+            {
+                return nil
+            }
             maps[position] = map
         }
         return maps.compactMap(\.self)

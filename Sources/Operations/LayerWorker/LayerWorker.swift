@@ -48,7 +48,7 @@ package final class LayerWorker: Sendable {
         (self.files, self.beginsCoding) = (files, beginsCoding)
         encoder = LayerEncoder(
             metadata: files.metadata, data: files.data, cancellation: cancellation)
-        merger = LayerMerger(metadata: files.metadata, data: files.data, cancellation: cancellation)
+        merger = LayerMerger(encoder)
     }
 
     /// Makes `run` return soon. An interrupted job needs no cleanup.
@@ -113,7 +113,8 @@ package final class LayerWorker: Sendable {
                 return try encoder.encode(layer)
             case .rebuild(let layer, let target):
                 beginsCoding()
-                return try encoder.rebuild(layer, into: target)
+                var rebuilder = StripeRebuilder(layer, into: target, encoder)
+                return try rebuilder.run()
             }
         } catch {
             warn(about: job, error)

@@ -2,19 +2,6 @@
 
 package import Base
 
-/// A set of the blocks of one chunk.
-package struct BlockSet: Hashable, Sendable {
-    private var words = [UInt64](repeating: 0, count: Limits.blocksPerChunk / 64)
-
-    package init() {}
-    package func contains(_ block: UInt16) -> Bool {
-        words[Int(block) / 64] >> UInt64(block % 64) & 1 != 0
-    }
-    package mutating func insert(_ block: UInt16) {
-        words[Int(block) / 64] |= 1 << UInt64(block % 64)
-    }
-}
-
 /// The layers of a chunk with their block maps, as of one moment.
 package struct ChainMap: Sendable {
     /// The frozen layers, newest first.

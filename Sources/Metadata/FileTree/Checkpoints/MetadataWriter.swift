@@ -19,6 +19,7 @@ package enum MetadataItem: UInt8, Comparable {
     case volumeNotes, calendar, absentDisk, elections, archiveChunk
     case volumeStorage, codingSettings, layerStamp, stripeGroup, stripe, encoding
     case diskMedium
+    case inquiry, failedChunk, clearedChunk
 
     package static func < (left: Self, right: Self) -> Bool { left.rawValue < right.rawValue }
 }

@@ -63,7 +63,8 @@ struct VolumeItemEncoder: Sendable {
             .reply, .holding, .server, .disk, .set, .operations, .released, .drop, .load,
             .loadedSet, .lock, .reservation, .settings, .facts, .event, .key, .restrictedSession,
             .policy, .expiredKey, .planThreshold, .archive, .pinnedLayer, .predecessor,
-            .discardedSet, .calendar, .absentDisk, .elections, .archiveChunk, .diskMedium, nil:
+            .discardedSet, .calendar, .absentDisk, .elections, .archiveChunk, .diskMedium, .inquiry,
+            .failedChunk, .clearedChunk, nil:
             preconditionFailure("not an item of volumes")
         }
     }
@@ -128,7 +129,8 @@ enum VolumeItemDecoder {
             .reply, .holding, .server, .disk, .set, .operations, .released, .drop, .load,
             .loadedSet, .lock, .reservation, .settings, .facts, .event, .key, .restrictedSession,
             .policy, .expiredKey, .planThreshold, .archive, .pinnedLayer, .predecessor,
-            .discardedSet, .calendar, .absentDisk, .elections, .archiveChunk, .diskMedium:
+            .discardedSet, .calendar, .absentDisk, .elections, .archiveChunk, .diskMedium, .inquiry,
+            .failedChunk, .clearedChunk:
             return false
         }
         return true

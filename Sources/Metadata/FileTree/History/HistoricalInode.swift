@@ -122,8 +122,7 @@ extension FileTree {
     }
     func layer(_ chunk: FrozenChunk, length: UInt32) -> ChunkLayer {
         let bounds = LayerBounds(
-            truncation: chunk.truncation, length: length, isFrozen: true,
-            mustExist: chunk.isWritten && chunk.key.version < firstTruncation)
+            truncation: chunk.truncation, length: length, isFrozen: true)
         var layer = ChunkLayer(chunk: chunk.key, set: chunk.set, bounds: bounds)
         if chunk.stripe != .none {
             layer.stripe = stripe(chunk.stripe, length: chunk.length, in: chunk.set)

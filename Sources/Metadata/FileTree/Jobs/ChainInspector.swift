@@ -23,15 +23,21 @@ struct ChainWork {
     /// The chunk is not stored in the class that its volume asks for.
     var isMoving = false
     var isTooDeep = false
+    /// The layer gets a code once it is cold.
+    var isWarm = false
 }
 
 package struct ChainInspector {
     let tree: FileTree
     let cellGoal: Redundancy
+    private let rules: Rules
     private let setClass: (SetID) -> SetClass
 
-    package init(_ tree: FileTree, cellGoal: Redundancy, setClass: @escaping (SetID) -> SetClass) {
-        (self.tree, self.cellGoal, self.setClass) = (tree, cellGoal, setClass)
+    package init(
+        _ tree: FileTree, cellGoal: Redundancy, rules: Rules,
+        setClass: @escaping (SetID) -> SetClass
+    ) {
+        (self.tree, self.cellGoal, self.rules, self.setClass) = (tree, cellGoal, rules, setClass)
     }
 
     /// Returns nil if the chain needs nothing. Subtracts the visited entries from `budget`.
@@ -40,23 +46,39 @@ package struct ChainInspector {
         switch head {
         case .live(let file, let index): return work(onLive: file, index, &budget)
         case .frozen(let id):
-            guard let chunk = tree.layers.frozen[id] else { return nil }
-            guard chunk.parent != nil else { return encoding(of: chunk) }
-            guard !isMerged(chunk),
-                let job = merge(tree.layer(chunk, length: chunk.length), chunk.parent),
-                case .merge(let layers, _) = job
-            else { return nil }
-            budget -= layers.count
-            return ChainWork(
-                volume: tree.lastVolume(of: id.inode), jobs: [job], sets: layers.map(\.set),
-                length: chunk.length)
+            return tree.layers.frozen[id].flatMap { work(onFrozen: $0, &budget) }
         }
     }
 
-    /// The class of the stripe that a layer should get now; nil if it should stay as it is.
+    private func work(onFrozen chunk: FrozenChunk, _ budget: inout Int) -> ChainWork? {
+        let coding = encoding(of: chunk)
+        guard chunk.parent != nil, !isMerged(chunk),
+            let job = merge(tree.layer(chunk, length: chunk.length), chunk.parent),
+            case .merge(let layers, _) = job
+        else { return coding }
+        budget -= layers.count
+        var work = coding ?? ChainWork(volume: tree.lastVolume(of: chunk.key.inode))
+        // A merge into a stripe is a new encoding, which needs an open group.
+        guard chunk.stripe == .none || tree.volumes.code(of: work.volume) != nil else {
+            return coding
+        }
+        work.jobs.insert(job, at: 0)
+        (work.sets, work.length) = (layers.map(\.set), chunk.length)
+        return work
+    }
+
+    /// The class of the stripe that an encoding gives a layer; nil if it should stay in replicas.
     package func wantedClass(of layer: ChunkID) -> GroupClass? {
-        let target = tree.layers.frozen[layer].flatMap(encoding)?.target
-        return if case .groups(let wanted, _)? = target { wanted } else { nil }
+        guard let chunk = tree.layers.frozen[layer] else { return nil }
+        if case .groups(let wanted, _)? = encoding(of: chunk)?.target { return wanted }
+        return groupClass(of: chunk)
+    }
+
+    /// A small chunk stays in replicas, unless its code survives more losses than they do (E21).
+    private func isWorthCoding(_ length: UInt32, in volume: VolumeID) -> Bool {
+        guard length <= Limits.replicatedChunk else { return true }
+        let goal = cellGoal.overridden(by: tree.volumes.goal(of: volume))
+        return rules.isUpgraded && tree.volumes.code(of: volume)?.parity ?? 0 > goal.toleratedLosses
     }
 
     private func groupClass(of chunk: FrozenChunk) -> GroupClass? {
@@ -70,44 +92,51 @@ package struct ChainInspector {
 
     /// A layer that is not cold yet has work without a job.
     private func encoding(of chunk: FrozenChunk) -> ChainWork? {
-        guard tree.hasCodes, chunk.parent == nil, chunk.length > Limits.replicatedChunk else {
-            return nil
-        }
-        let (volume, isShared) = tree.owner(of: chunk)
+        guard tree.hasCodes, chunk.parent == nil || rules.isUpgraded else { return nil }
+        let (volume, isShared) = tree.owner(of: chunk, rules)
         guard let wanted = tree.volumes.storage(of: volume).groupClass,
+            chunk.stripe != .none || isWorthCoding(chunk.length, in: volume),
             wanted != groupClass(of: chunk),
             !isShared || wanted.code.parity >= toleratedLosses(of: chunk)
         else { return nil }
         guard chunk.stamp < tree.volumes.coldBefore(in: volume) else {
-            return ChainWork(volume: volume)
+            return ChainWork(volume: volume, isWarm: true)
         }
         return ChainWork(
             volume: volume, jobs: [.encode(chunk.key)], sets: [chunk.set], length: chunk.length,
             target: .groups(wanted, length: chunk.length), isMoving: true)
     }
 
-    /// The last layer of a chain. Its code depends on all layers above it.
-    func base(below head: ChainHead, _ budget: inout Int) -> ChainHead? {
-        guard tree.hasCodes else { return nil }
+    /// The layers of a chain whose codes can change with its top: the last one, and in a coded
+    /// volume also those in replicas.
+    func layers(below head: ChainHead, _ budget: inout Int) -> [ChainHead] {
+        guard tree.hasCodes else { return [] }
         let first =
             switch head {
             case .live(let file, let index): tree.layers.reference(of: file, index)
             case .frozen(let id): tree.layers.frozen[id]?.parent
             }
-        let chain = tree.layers.chain(from: first).map { $0.chunk.key }
+        let chain = tree.layers.chain(from: first).map(\.chunk)
+        let isCoded = !chain.isEmpty && tree.volumes.code(of: tree.lastVolume(of: head.file)) != nil
         budget -= chain.count
-        return chain.last.map(ChainHead.frozen)
+        return chain.filter { $0.parent == nil || isCoded && $0.stripe == .none }.map {
+            .frozen($0.key)
+        }
     }
 
     /// Whether a live chunk must be flattened for the sake of one of its layers. A shared layer
-    /// with enough redundancy stays, because a copy would only use more space.
+    /// with enough redundancy stays, because a copy would only use more space. A stripe whose volume
+    /// has given up its code does not stay.
     private func isMisplaced(_ chunk: FrozenChunk, isShared: Bool, in volume: VolumeID) -> Bool {
         let (fixed, wanted) = (tree.volumes.setClass(of: volume), tree.volumes.code(of: volume))
         if encoding(of: chunk)?.target != nil { return false }
         var needed = cellGoal.overridden(by: fixed.goal).toleratedLosses
         if let own = groupClass(of: chunk)?.code {
             needed = min(needed, wanted?.parity ?? needed)
-            return isShared ? own.parity < needed : own != wanted
+            guard isShared else { return own != wanted }
+            let origin = chunk.stripeKey.flatMap { tree.stripes.entries[$0]?.volume } ?? .none
+            return own.parity < needed
+                || wanted == nil && origin != .none && tree.volumes.code(of: origin) == nil
         }
         return isShared ? toleratedLosses(of: chunk) < needed : setClass(chunk.set) != fixed
     }
@@ -148,14 +177,16 @@ package struct ChainInspector {
         let isTopMisplaced = top.map { setClass($0.set) != wanted } ?? false
         var work = ChainWork(volume: record.volume, length: chunkLength(index, size: record.size))
         let isCold =
-            base == nil && top != nil && work.length > Limits.replicatedChunk && tree.isCold(slot)
+            top != nil && tree.isCold(slot) && (base == nil || rules.isUpgraded)
+            && isWorthCoding(work.length, in: record.volume)
         guard work.length > 0, base != nil || isCold || isTopMisplaced && tree.predatesGoal(slot)
         else { return nil }
         // An orphan can get a link again.
         guard record.links > 0 else { return work }
         if isCold {
             let (groups, length) = (tree.volumes.storage(of: record.volume).groupClass, work.length)
-            work.target = groups.map { .groups($0, length: length) }
+            // A chain gets its other jobs only after the freeze, which must therefore not wait for room.
+            if base == nil { work.target = groups.map { .groups($0, length: length) } }
             (work.jobs, work.isMoving) = ([.freeze(file, index: index)], true)
             return work
         }
@@ -189,7 +220,7 @@ package struct ChainInspector {
         let changesMedium =
             wanted.medium != nil && work.sets.contains { setClass($0).medium != wanted.medium }
         if work.isMoving, chain.count < Limits.flattenedDepth,
-            changesMedium || chain.last?.stripeKey != nil
+            changesMedium || chain.contains(where: { $0.stripe != .none })
         {
             work.target = .sets(wanted)
         }
@@ -221,7 +252,9 @@ package struct ChainInspector {
 extension FileTree {
     /// The writable chunk of a live file.
     func top(of file: InodeID, _ index: UInt32) -> LayoutChunk? {
-        inodes.find(file).flatMap { chunks.chunk(index, of: file, inodes[$0]) }
+        inodes.find(file).flatMap {
+            inodes[$0].kind == .file ? chunks.chunk(index, of: file, inodes[$0]) : nil
+        }
     }
 
     /// Whether a file's writable chunks were allocated before the last change of its goal.

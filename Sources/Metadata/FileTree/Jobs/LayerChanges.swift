@@ -7,6 +7,13 @@ enum ChainHead: Comparable, Sendable {
     /// A chunk index of a live file.
     case live(InodeID, UInt32)
     case frozen(ChunkID)
+
+    var file: InodeID {
+        switch self {
+        case .live(let file, _): file
+        case .frozen(let chunk): chunk.inode
+        }
+    }
 }
 
 /// A ring buffer. It is local to this process, and no rule of the state machine reads it.

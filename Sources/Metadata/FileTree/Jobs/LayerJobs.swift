@@ -59,7 +59,7 @@ package struct LayerJobs: Sendable {
         var totals: [VolumeID: UInt64] = [:]
         for id in ids where !volumes.isWithin(sweeps.unswept, id) {
             let barrier = volumes.goalBarrier(of: id)
-            if sweeps.sweepsLayers, volumes.code(of: id) != nil { continue }
+            if sweeps.sweepsLayers || sweeps.isCooling(id), volumes.code(of: id) != nil { continue }
             if barrier == .none || barrier <= knownBarrier && !incomplete.contains(id) {
                 totals[id] = 0
             }
@@ -121,8 +121,8 @@ package struct LayerJobs: Sendable {
             case .cold(let volume, let stamp): sweeps.request(cold: volume, from: stamp)
             case .chain(let head):
                 backlog.review(head, inspector, &budget, now: now)
-                if let base = inspector.base(below: head, &budget) {
-                    backlog.review(base, inspector, &budget, now: now)
+                for lower in inspector.layers(below: head, &budget) {
+                    backlog.review(lower, inspector, &budget, now: now)
                 }
                 guard case .frozen(let chunk) = head else { continue }
                 for higher in inspector.heads(above: chunk, &budget) {
@@ -160,10 +160,15 @@ package struct LayerJobs: Sendable {
         var budget = 0
         for job in jobs.prefix(2 * Self.batch.jobs) {
             guard let head = inspector.head(of: job),
-                backlog.review(head, inspector, &budget, now: now)?.jobs == [job],
+                let work = backlog.review(head, inspector, &budget, now: now),
+                work.jobs.last == job,
                 var entry = backlog[head]
             else { continue }
-            (entry.wasOffered, entry.due) = (true, now + Self.declinedTime)
+            // No change tells when a warm layer becomes cold.
+            let coldAfter = inspector.tree.volumes.storage(of: work.volume).coldAfter
+            let warmPause = Interval.seconds(Int64(coldAfter / 4))
+            let pause = work.isWarm ? min(warmPause, Self.declinedTime) : Self.declinedTime
+            (entry.wasOffered, entry.due) = (true, now + pause)
             if job.concernsStripe { entry.postpone(now: now) }
             backlog.insert(entry)
         }

@@ -15,6 +15,8 @@ struct SweepRotation: Sendable {
 
     var isIdle: Bool { sweeps.isEmpty }
 
+    func isCooling(_ volume: VolumeID) -> Bool { cooling[volume] != nil }
+
     init() {}
 
     /// Sweeps all layers, and the files of every volume whose goal has ever changed.

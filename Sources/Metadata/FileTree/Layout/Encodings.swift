@@ -10,10 +10,12 @@ extension FileTree {
         layers.frozen[id].map { layer($0, length: $0.length) }
     }
 
-    /// Whether the masters still need the stripe of a layer in this group: it is the layer's place,
-    /// or its open encoding.
-    package func holds(_ stripe: StripeID, of layer: ChunkID, in group: SetID) -> Bool {
-        stripes.contains(stripe, in: group) || stripes.encodings[layer]?.stripe == stripe
+    /// Whether the masters still need a layer in this form: it is the layer's place, or its open
+    /// encoding.
+    package func holds(_ layer: ChunkLayer) -> Bool {
+        guard let stripe = layer.stripe?.id else { return recordedChunk(layer.place) != nil }
+        return stripes.contains(stripe, in: layer.set)
+            || stripes.encodings[layer.chunk]?.stripe == stripe
     }
 
     func stripe(_ id: StripeID, length: UInt32, in group: SetID) -> Stripe? {
@@ -29,9 +31,10 @@ extension FileTree {
 
     /// A session that repeats an encoding gives up its earlier attempt.
     package mutating func beginEncoding(
-        _ id: ChunkID, in group: SetID, as stripe: StripeID, by session: SessionID
+        _ id: ChunkID, in group: SetID, as stripe: StripeID, by session: SessionID, _ rules: Rules
     ) -> Outcome {
-        guard let source = frozenLayer(id), layers.frozen[id]?.parent == nil,
+        guard let source = frozenLayer(id),
+            layers.frozen[id]?.parent == nil || rules.has(.safeDefaults),
             stripes.encodings[id]?.session ?? session == session,
             let target = stripes[group], target.takesStripes
         else { return .refused(Refusal(.changedChain, 0)) }
@@ -49,7 +52,7 @@ extension FileTree {
         guard let encoding = stripes.encodings[stored.layer], encoding.stripe == stored.stripe,
             stripes[encoding.group]?.takesStripes == true, let chunk = layers.frozen[stored.layer]
         else { return .refused(Refusal(.changedChain, 0)) }
-        let volume = owner(of: chunk).volume
+        let volume = owner(of: chunk, context.rules).volume
         layers.stripes.removeEncoding(of: chunk.key)
         layers.releaseCopy(of: chunk, &chunks)
         layers.stripes.add(
@@ -81,17 +84,26 @@ extension FileTree {
         return .done
     }
 
-    /// The volume that decides the code of a base layer: that of its only referrer, or else that of
-    /// its own file (E4). A layer below a shared one counts as shared.
-    func owner(of base: FrozenChunk) -> (volume: VolumeID, isShared: Bool) {
-        var referrer = base.soleReferrer
+    /// The volume that decides the code of a layer: that of its only referrer, or else that of its
+    /// own file, or of a clone once that file has given it up (E4). A layer below a shared one
+    /// counts as shared.
+    func owner(of layer: FrozenChunk, _ rules: Rules) -> (volume: VolumeID, isShared: Bool) {
+        var (chunk, isShared) = (layer, false)
         // The count bounds the walk even if a damaged checkpoint contained a cycle.
         for _ in 0..<layers.frozenCount {
-            guard case .frozen(let child)? = referrer else { break }
-            referrer = layers.frozen[child]?.soleReferrer
+            var referrer = chunk.soleReferrer
+            if referrer == nil {
+                guard rules.has(.safeDefaults) else { break }
+                guard chunk.references == chunk.cloneReferences else {
+                    return (lastVolume(of: chunk.key.inode), true)
+                }
+                (referrer, isShared) = (layers.firstClone(of: chunk.key), true)
+            }
+            if case .live(let file, _)? = referrer { return (lastVolume(of: file), isShared) }
+            guard case .frozen(let id)? = referrer, let child = layers.frozen[id] else { break }
+            chunk = child
         }
-        if case .live(let file, _)? = referrer { return (lastVolume(of: file), false) }
-        return (lastVolume(of: base.key.inode), true)
+        return (lastVolume(of: layer.key.inode), true)
     }
 
     /// The volume of a file that is live or in a snapshot.

@@ -35,6 +35,8 @@ struct FrozenChunk: Keyed, Coded {
     /// All references, and those from frozen chunks. A checkpoint omits these and the referrers.
     private(set) var references: UInt32 = 0
     private(set) var children: UInt32 = 0
+    /// The references from other files than the chunk's own.
+    private(set) var cloneReferences: UInt32 = 0
     /// The stamp of its file when the chunk was frozen in a cell with codes, until it is encoded.
     var stamp = BarrierNumber.none
     /// The XOR of all referrers, which identifies the last one. All have the chunk's own index.
@@ -55,6 +57,7 @@ struct FrozenChunk: Keyed, Coded {
     }
     fileprivate mutating func count(_ referrer: ChainHead, _ apply: (UInt32, UInt32) -> UInt32) {
         references = apply(references, 1)
+        if referrer.file != key.inode { cloneReferences = apply(cloneReferences, 1) }
         switch referrer {
         case .live(let file, _): referrerInodes ^= file.rawValue
         case .frozen(let child):
@@ -110,7 +113,24 @@ struct FileReference: Keyed, Coded {
     }
 }
 
+/// An entry of the index from frozen chunks to the chains of their clones.
+private struct CloneLink: Keyed, Sendable {
+    struct Key: Comparable, Sendable {
+        let chunk: ChunkID
+        let referrer: ChainHead
+
+        static func < (left: Key, right: Key) -> Bool {
+            (left.chunk, left.referrer) < (right.chunk, right.referrer)
+        }
+    }
+
+    let key: Key
+    /// A file and its content rows count as the same chain.
+    let count: UInt32
+}
+
 package struct LayerTable: Sendable {
+    private var clones = OrderedTable<CloneLink>()
     private(set) var frozen = OrderedTable<FrozenChunk>()
     private(set) var references = OrderedTable<FileReference>()
     private(set) var changes = LayerChanges()
@@ -132,6 +152,13 @@ package struct LayerTable: Sendable {
     {
         references[FileReference.Key(through: through, file: file, index: index)]?.target
     }
+    /// One of the chains of other files that refer to a chunk.
+    func firstClone(of chunk: ChunkID) -> ChainHead? {
+        let first = CloneLink.Key(chunk: chunk, referrer: .live(InodeID(rawValue: 0), 0))
+        var links = clones.elements(from: first)
+        return links.next().flatMap { $0.key.chunk == chunk ? $0.key.referrer : nil }
+    }
+
     func isLayered(_ file: InodeID) -> Bool {
         !references.isEmpty && references(of: file).contains { _ in true }
     }
@@ -177,24 +204,40 @@ package struct LayerTable: Sendable {
         return true
     }
     private mutating func retain(_ chunk: ChunkID, by referrer: ChainHead) -> Bool {
-        frozen.update(chunk) { chunk -> Bool in
-            chunk.count(referrer, +)
-            return true
-        } ?? false
+        count(chunk, referrer, +) != nil
     }
+
+    /// Returns the changed chunk, or nil if it is not frozen.
+    @discardableResult private mutating func count(
+        _ id: ChunkID, _ referrer: ChainHead, _ apply: (UInt32, UInt32) -> UInt32
+    ) -> FrozenChunk? {
+        let changed = frozen.update(id) { chunk in
+            chunk.count(referrer, apply)
+            return chunk
+        }
+        guard changed != nil, referrer.file != id.inode else { return changed }
+        let key = CloneLink.Key(chunk: id, referrer: referrer)
+        let count = apply(clones.remove(key)?.count ?? 0, 1)
+        if count > 0 { clones.insert(CloneLink(key: key, count: count)) }
+        return changed
+    }
+
     private mutating func release(
         _ first: ChunkID, by referrer: ChainHead, _ chunks: inout ChunkMap
     ) {
         var (next, referrer) = (ChunkID?.some(first), referrer)
         note(referrer)
         while let id = next {
-            let left = frozen.update(id) { chunk in
-                chunk.count(referrer, -)
-                return chunk.references
+            guard let chunk = count(id, referrer, -) else { return }
+            guard chunk.references == 0 else {
+                // The chunk may now be merged, or another volume decides its code.
+                let hasLeftFile =
+                    referrer.file == id.inode && chunk.references == chunk.cloneReferences
+                if chunk.references == 1 || hasLeftFile { note(.frozen(id)) }
+                return
             }
-            if left == 1 { note(.frozen(id)) }
-            guard left == 0, let chunk = frozen.remove(id) else { return }
-            if chunk.parent == nil, stripes.settings != nil {
+            frozen.remove(id)
+            if stripes.settings != nil {
                 stripes.cancelEncoding(of: id, &chunks)
                 note(.frozen(id))
             }
@@ -233,10 +276,8 @@ package struct LayerTable: Sendable {
         chunk.count(.live(file, index), +)
         if let parent = chunk.parent {
             chunk.isWritten = true
-            frozen.update(parent.chunk) {
-                $0.count(.live(file, index), -)
-                $0.count(.frozen(chunk.key), +)
-            }
+            count(parent.chunk, .live(file, index), -)
+            count(parent.chunk, .frozen(chunk.key), +)
         }
         if chunk.parent != nil || stripes.settings != nil { note(.frozen(chunk.key)) }
         frozen.insert(chunk)
@@ -273,10 +314,18 @@ package struct LayerTable: Sendable {
         guard let link,
             below.map({ $0.chunk.key }) == bypass.skipped + (bypass.next.map { [$0] } ?? [])
         else { return false }
+        // The worker may have read or filled the deleted replicas of a layer that is now a stripe (E12).
+        if !isLive, let target = frozen[bypass.target], target.stripe != .none,
+            target.set != bypass.number.set
+        {
+            return false
+        }
         // A worker skips nothing to learn whether the target still exists.
         guard !bypass.skipped.isEmpty else { return true }
-        // The worker may have read the deleted replicas of a layer that is now a stripe (E12).
-        guard below[bypass.skipped.count - 1].chunk.stripe == bypass.stripe else { return false }
+        guard StripeID.sum(below.prefix(bypass.skipped.count).map(\.chunk.stripe)) == bypass.stripe
+        else { return false }
+        // An encoding that has begun would lack the copied blocks (E20).
+        stripes.cancelEncoding(of: bypass.target, &chunks)
         let next = bypass.next.map { LayerReference(chunk: $0, length: below.last?.length ?? 0) }
         if let next { _ = retain(next.chunk, by: head) }
         if !isLive {
@@ -306,7 +355,7 @@ package struct LayerTable: Sendable {
         frozen.update(id) { $0.stamp = stamp } != nil
     }
     mutating func restore(_ entry: StripeEntry) -> Bool {
-        guard let chunk = frozen[entry.layer], chunk.stripe == .none, chunk.parent == nil,
+        guard let chunk = frozen[entry.layer], chunk.stripe == .none,
             chunk.set == entry.key.group, stripes[chunk.set] != nil, entry.key.stripe != .none,
             !stripes.entries.contains(entry.key), entry.length == chunk.length
         else { return false }

@@ -101,7 +101,7 @@ extension FileTree {
     /// Requests the barriers that make a file cold. It must follow each change of the file's stamp,
     /// size or volume.
     mutating func noteWarm(_ slot: Int) {
-        guard inodes[slot].size > Limits.replicatedChunk, hasCodes else { return }
+        guard hasCodes, inodes[slot].size > neverCodedLength else { return }
         let (id, stamp) = (inodes[slot].volume, history[slot].content)
         guard let cold = volumes[id]?.cold,
             cold.remaining < ColdBarriers.needed || stamp < cold.swept, volumes.code(of: id) != nil
@@ -111,10 +111,23 @@ extension FileTree {
         }
     }
 
-    /// Whether the file is large enough for a stripe, and every writer must thaw it first (E2).
+    /// Requests the barriers and the sweeps for data that earlier releases left in replicas.
+    package mutating func reviewColdData() {
+        for id in volumes.all.map(\.id) where volumes.code(of: id) != nil {
+            volumes.update(id) { ($0.cold.remaining, $0.cold.swept) = (ColdBarriers.needed, .none) }
+            layers.noteGoal(of: id, volumes.counters.barrier)
+        }
+    }
+
+    /// Log format 5 freezes no chunk of up to this length for a code.
+    private var neverCodedLength: Int {
+        context.rules.has(.safeDefaults) ? 0 : Limits.replicatedChunk
+    }
+
+    /// Whether every writer of the file must thaw it first, and its volume has a code (E2).
     func isCold(_ slot: Int) -> Bool {
         let id = inodes[slot].volume
-        return inodes[slot].size > Limits.replicatedChunk && hasCodes
+        return inodes[slot].size > 0 && hasCodes
             && history[slot].content < volumes.coldBefore(in: id) && volumes.code(of: id) != nil
     }
 
@@ -123,12 +136,14 @@ extension FileTree {
     mutating func freezeCold(_ file: InodeID) throws(FileError) -> Outcome {
         let slot = try fileSlot(file)
         let record = inodes[slot]
-        guard isCold(slot), volumes[record.volume]?.state == .active, chunks.cuts[file] == nil,
+        guard isCold(slot), record.size > neverCodedLength,
+            volumes[record.volume]?.state == .active, chunks.cuts[file] == nil,
             record.truncation < .max - 1
         else { return .refused(Refusal(.changedChain, 0)) }
         let wanted = layout(slot, first: 0, count: .max).chunks.filter {
-            chunkLength($0.chunk.index, size: record.size) > Limits.replicatedChunk
-                && layers.reference(of: file, $0.chunk.index) == nil
+            chunkLength($0.chunk.index, size: record.size) > neverCodedLength
+                && (context.rules.has(.safeDefaults)
+                    || layers.reference(of: file, $0.chunk.index) == nil)
         }
         freeze(slot, only: wanted)
         return .done

@@ -1,4 +1,4 @@
-// Scans the live files for those below their goal (V12), and for those in certain groups.
+// Scans the live files for those below their goal (V12).
 
 package import Base
 
@@ -42,24 +42,4 @@ extension FileTree {
         return (found, slot <= inodes.lastSlot ? UInt64(slot) : nil)
     }
 
-    /// One page of the paths of the files that have a stripe in such a group, from slot `first` on.
-    package func codedFiles(from first: UInt64, inGroups isIncluded: (SetID) -> Bool)
-        -> (paths: [[UInt8]], next: UInt64?)
-    {
-        var (slot, left) = (max(1, Int(clamping: first)), Self.goalPage.visits)
-        var files: [InodeID] = []
-        while slot <= inodes.lastSlot, left > 0, files.count < Self.goalPage.files {
-            defer { (slot, left) = (slot + 1, left - 1) }
-            guard inodes[slot].kind == .file, inodes[slot].links > 0 else { continue }
-            let frozen = layers.references(of: inodes.id(slot)).flatMap {
-                layers.chain(from: $0.target).map { $0.chunk }
-            }
-            left -= frozen.count
-            if frozen.contains(where: { $0.stripe != .none && isIncluded($0.set) }) {
-                files.append(inodes.id(slot))
-            }
-        }
-        let next = slot <= inodes.lastSlot ? UInt64(slot) : nil
-        return (paths(of: files, limit: Limits.symlinkTarget), next)
-    }
 }

@@ -94,14 +94,6 @@ package struct ArchiveState: Sendable {
         if behindSince == nil { behindSince = time }
     }
 
-    /// Pins the layers that a bypass has skipped. That includes those which it has not released,
-    /// because the removal of a snapshot may release them before the bypass is archived (A4).
-    mutating func pinLayers(of change: Change, in slot: Slot) {
-        guard case .volume(.bypass(let bypass)) = change else { return }
-        for layer in bypass.skipped { pin(layer, in: slot) }
-        if bypass.stripe != .none { pin(ChunkID(shardOf: bypass.stripe, in: .none), in: slot) }
-    }
-
     /// Keeps a chunk, or all shards of its stripe, until the slot is archived.
     mutating func pin(_ chunk: ChunkID, in slot: Slot) {
         if isEnabled { pins.insert(PinnedLayer(key: chunk.pin, slot: slot)) }

@@ -111,6 +111,7 @@ package struct CheckpointDecoder: Sendable {
         case .elections: state.elections = try reader.get()
         case .calendar: state.tree.calendar = try reader.get()
         case .predecessor: try state.predecessors.read(&reader, state.sessions)
+        case .inquiry, .failedChunk, .clearedChunk: try state.doubts.read(item, &reader)
         case .planThreshold: try state.rebalancer.readThreshold(&reader)
         }
     }

@@ -114,6 +114,9 @@ package struct CheckpointEncoder: Sendable {
             let calendar = state.tree.calendar
             writer.writeOnce(calendar == CellCalendar() ? nil : calendar) { $0.put($1) }
         case .predecessor: writer.walk(state.predecessors.records) { $1.encode(into: &$0) }
+        case .inquiry: writer.walk(state.doubts.inquiries) { $0.put($1) }
+        case .failedChunk: writer.walk(state.doubts.failed) { $0.put($1.judged) }
+        case .clearedChunk: writer.walk(state.doubts.cleared) { $0.put($1.judged) }
         case .planThreshold: writer.writeOnce(state.rebalancer.threshold) { $0.write($1) }
         }
     }

@@ -49,6 +49,9 @@ extension MasterState {
         for disk in restore.absent { sum.add { $0.write(disk.key) } }
         if !elections.isEmpty { sum.add(elections.encode) }
         for disk in cluster.disks where disk.hasMediumItem { sum.add(disk.encodeMedium) }
+        for inquiry in doubts.inquiries { sum.add(inquiry.encode) }
+        for entry in doubts.failed { sum.add(entry.judged.encode) }
+        for entry in doubts.cleared { sum.add(entry.judged.encode) }
         return sum.finish()
     }
 }

@@ -58,10 +58,9 @@ package struct ClusterMap: Sendable {
 
     package func setClass(of id: SetID) -> SetClass { setTable.setClass(of: id) ?? .cell }
 
-    /// What an operator has given up of a set.
-    package func loss(of id: SetID) -> SetLoss? {
-        guard losses > 0, let record = set(id) else { return nil }
-        return record.configuration.isLost ? .replicas : record.lacksWrites ? .writes : nil
+    /// Whether an operator has given up the set, or some of its writes (C29, C30).
+    package func hasLoss(_ id: SetID) -> Bool {
+        losses > 0 && set(id).map { $0.configuration.isLost || $0.lacksWrites } ?? false
     }
 
     /// The disks of a server, in ascending order.
@@ -390,7 +389,7 @@ package struct ClusterMap: Sendable {
     }
 
     mutating func reopen(_ set: SetID) -> Outcome {
-        guard loss(of: set) == nil, setTable.isColumn(set) == false, setTable.setFull(set, false),
+        guard !hasLoss(set), setTable.isColumn(set) == false, setTable.setFull(set, false),
             let record = setTable[set]
         else { return .conflict }
         return .set(record.configuration)

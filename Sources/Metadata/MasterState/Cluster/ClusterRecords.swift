@@ -55,7 +55,7 @@ package struct SetRecord: Hashable, Sendable, Keyed {
     package var number = RecordNumber.none
     /// An operator has accepted that the replicas may end before `number` (C30).
     package var isNumberWaived = false
-    /// The set has resumed from outdated replicas. It stays closed, and its files are audited.
+    /// The set has resumed from outdated replicas. It stays closed.
     package var lacksWrites = false
     /// The set stores shards. It has the goal 1, and is always closed.
     package var isColumn = false

@@ -199,6 +199,11 @@ extension MasterState {
         restore = RestoreState(
             count: restore.count + 1, skipped: isUnused ? (restore.load?.skipped ?? 0) + 1 : 0,
             sets: cluster.setTable.packed.map(\.key))
+        // No server of the previous release can take part in the inquiries.
+        raise(Release.current.format)
+        for set in cluster.setRecords where set.chunks > 0 && !set.configuration.isLost {
+            doubts.open(set.key, in: applied, restoredAt: set.number)
+        }
         return nil
     }
 
@@ -278,7 +283,7 @@ extension MasterState {
             cluster.adopt(configuration, base, incarnations, at: time)
         else { return .conflict }
         restore.noteAdopted(configuration.set, base: base)
-        // The audit of the restored files reports what the set lacks.
+        // The leader has opened an inquiry if the set lacks records (L1).
         if rules.has(.lostSets) { cluster.waiveNumber(of: configuration.set) }
         return .set(configuration)
     }

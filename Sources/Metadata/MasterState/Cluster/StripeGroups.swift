@@ -23,6 +23,21 @@ extension MasterState {
         return (hosts(countsServers: isOneMachine, without: cluster.draining), isOneMachine)
     }
 
+    /// For each host, the media of its disks, and the number of its rack or 0.
+    package func equipment(of hosts: HostMap) -> (media: [[Medium]], racks: [UInt32]) {
+        var media = hosts.diskCounts.map { _ in [Medium]() }
+        var (racks, numbers) = (hosts.diskCounts.map { _ in UInt32(0) }, ["": UInt32(0)])
+        for disk in cluster.disks where !cluster.draining.contains(disk.server) {
+            guard let host = hosts.host(of: disk.server),
+                let rack = cluster.server(disk.server)?.rack
+            else { continue }
+            media[host].append(disk.medium)
+            racks[host] = numbers[rack] ?? UInt32(numbers.count)
+            numbers[rack] = racks[host]
+        }
+        return (media, racks)
+    }
+
     /// The code that the options would give a volume, unless the volume names it already.
     private func newCode(in options: StorageOptions, of volume: VolumeID) -> ErasureCode? {
         options.ownCode == tree.volumes[volume]?.storage.ownCode ? nil : options.ownCode
@@ -39,7 +54,12 @@ extension MasterState {
     func checkCodes(draining server: ServerID) throws(Refusal) {
         guard tree.hasCodes else { return }
         let left = hosts(without: cluster.draining + [server]).diskCounts
-        for code in tree.stripes.codesInUse where code.mostShards(onOneOf: left) == nil {
+        // The leader keeps groups open for a code that fits, even before it has stripes.
+        let now = hosts(without: cluster.draining).diskCounts
+        let open = tree.volumes.groupClasses.map(\.code).filter {
+            rules.has(.safeDefaults) && $0.mostShards(onOneOf: now) != nil
+        }
+        for code in tree.stripes.codesInUse + open where code.mostShards(onOneOf: left) == nil {
             throw Refusal(.stripesNeedServer, UInt64(code.rawValue))
         }
     }
@@ -121,6 +141,7 @@ extension MasterState {
                 cluster.note(.shardsRebuilt, on: disk, &events)
             }
             cluster.removeSet(column)
+            doubts.forget(column)
             restore.discard(column)
         }
         return .done
@@ -144,7 +165,7 @@ extension MasterState {
             return outcome
         case .beginEncoding(let layer, let group):
             let stripe = StripeID(rawValue: UInt64(time.nanoseconds))
-            return tree.beginEncoding(layer, in: group, as: stripe, by: session)
+            return tree.beginEncoding(layer, in: group, as: stripe, by: session, rules)
         case .finishEncoding(let stored), .moveStripe(let stored):
             let old = tree.frozenLayer(stored.layer)
             let outcome = try tree.perform(.volume(change), by: session, context)

@@ -15,20 +15,15 @@ struct DamagedFile {
     var server: String
     /// The set of the chunk; nil if the chunk is newer than the overview.
     var set: SetID?
-    /// No running member has the block, so reading it fails.
-    var isLost = false
-    /// The members that are down and may have the block.
-    var absent: [DiskID] = []
     /// Nil if the file was not found or has been unlinked.
     var path: String?
 
-    /// Identifies the block, regardless of the server that reported it.
-    var text: String {
-        let file = path ?? "inode \(place.chunk.inode)"
-        return "\(file), \(Limits.block) bytes from \(place.offset)"
-    }
-    var json: JSON {
-        JSON([
+    func json(_ losses: LostFiles) -> JSON {
+        let isLost = losses.files.contains { file in
+            file.inode == place.chunk.inode
+                && file.spans.contains { $0.kind == .lost && $0.bytes.contains(place.offset) }
+        }
+        return JSON([
             "id": "\(place.chunk.inode)/\(place.offset)", "path": path, "offset": place.offset,
             "length": Limits.block, "chunkserver": server, "set": set.map { $0.rawValue },
             "lost": isLost,
@@ -42,7 +37,7 @@ struct DamagedFile {
         var found: [DamagedFile] = []
         for server in overview.servers {
             for disk in server.disks {
-                // `StripeFindings` covers damaged shards.
+                // A shard does not name its file.
                 for place in disk.scrub.places where !place.chunk.isShard {
                     let damage = DamagedFile(
                         place: place, disk: disk.disk, server: overview.name(of: server))
@@ -50,9 +45,6 @@ struct DamagedFile {
                 }
             }
         }
-        let sets = Set(found.compactMap(\.set)).sorted()
-        let overview = try overview.loading(.named(sets), from: admin)
-        for index in found.indices { found[index].judge(overview) }
         guard withPaths else { return found }
         var wanted = Set(found.map(\.place.chunk.inode))
         var paths: [InodeID: String] = [:]
@@ -102,22 +94,4 @@ struct DamagedFile {
         return located
     }
 
-    /// Determines whether another replica has the block.
-    private mutating func judge(_ overview: CellOverview) {
-        guard let set = set.flatMap(overview.set) else { return }
-        let members = set.configuration.members
-        absent = members.filter { overview.server(of: $0)?.isUp != true }
-        isLost = !members.contains { !absent.contains($0) && overview.mayHave(place, $0, of: set) }
-    }
-}
-
-extension CellOverview {
-    /// Whether a running disk may have a block that is damaged elsewhere: it has no damage in the
-    /// set, or it listed all of its damage and the block is not in the list.
-    fileprivate func mayHave(_ place: DamagedPlace, _ disk: DiskID, of set: SetStatus) -> Bool {
-        guard set.copies.first(where: { $0.disk == disk })?.hasRot == true else { return true }
-        let scrub = server(of: disk)?.disks.first { $0.disk == disk }?.scrub
-        guard let scrub, scrub.damaged <= scrub.places.count else { return false }
-        return !scrub.places.contains(place)
-    }
 }

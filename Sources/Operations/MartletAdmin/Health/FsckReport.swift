@@ -12,7 +12,7 @@ package struct FsckReport: Report {
     /// The findings before any repair.
     private let found: [CheckFinding]
     private let left: [CheckFinding]
-    private let restore: RestoreDamage
+    private let losses: LostFiles
     private let goals: GoalFindings
     private let stripes: StripeFindings
     /// Includes at least the irregular sets.
@@ -21,11 +21,11 @@ package struct FsckReport: Report {
     private let repair: Bool
 
     package var isClean: Bool {
-        left.isEmpty && restore.isClean && goals.isClean && stripes.isClean
+        left.isEmpty && losses.isClean && goals.isClean && stripes.isClean
     }
     package var hasFindings: Bool { !found.isEmpty || goals.repaired + stripes.repaired > 0 }
 
-    /// With `repairSeconds`, moves misplaced replicas and waits that long for the cell's repairs.
+    /// With `repairSeconds`, waits that long for the cell's repairs.
     package init(_ admin: Admin, repairSeconds: Int?) throws(MartletError) {
         var overview = try admin.overview(with: [])
         checked = try overview.scan(admin)
@@ -36,7 +36,7 @@ package struct FsckReport: Report {
             repairSeconds.map { max(0, $0 - Int((BootClock.now() - start).wholeSeconds)) }
         }
         if let repairSeconds, !found.isEmpty {
-            try Self.separate(found, overview, admin)
+
             for _ in 0..<repairSeconds * 2
             where left.contains(where: { Self.isRepairable($0.kind) }) {
                 usleep(500_000)
@@ -47,7 +47,7 @@ package struct FsckReport: Report {
             let corrected = Set(found.map(\.set)).filter { overview.set($0) == nil }
             overview = try overview.loading(.named(corrected.sorted()), from: admin)
         }
-        restore = try RestoreDamage(admin, all: true)
+        losses = try LostFiles(admin, all: true)
         goals = try GoalFindings(admin.fileSystem, repairSeconds: secondsLeft)
         stripes = try StripeFindings(storage, admin, repairSeconds: secondsLeft)
         (self.found, self.left, self.overview) = (found, left, overview)
@@ -61,31 +61,12 @@ package struct FsckReport: Report {
         ).filter { $0.kind != .missing || overview.set($0.set)?.isSpareColumn != true }
     }
 
-    /// Whether the cell or a rebalance plan corrects the finding without an operator.
+    /// Whether the cell corrects the finding without an operator.
     private static func isRepairable(_ kind: CheckFinding.Kind) -> Bool {
         switch kind {
         case .missing, .newer, .unknown: false
         case .absent, .damaged, .stale, .unavailable, .under, .over, .misplaced, .orphan: true
         }
-    }
-
-    /// Starts a plan that moves misplaced replicas into separate failure domains.
-    private static func separate(
-        _ found: [CheckFinding], _ overview: CellOverview, _ admin: Admin
-    ) throws(MartletError) {
-        let moves = found.filter { $0.kind == .misplaced }.compactMap { finding -> ReplicaMove? in
-            guard let from = finding.disk, let to = finding.better,
-                let set = overview.set(finding.set)
-            else { return nil }
-            return ReplicaMove(
-                set: set.id, epoch: set.configuration.epoch, from: from, to: to, bytes: set.stored)
-        }
-        guard !moves.isEmpty else { return }
-        var random = SystemRandomNumberGenerator()
-        let plan = Rebalance(
-            id: max(1, random.next()), bytesPerSecond: 0,
-            moves: Array(moves.prefix(Limits.rebalanceMoves)))
-        try admin.perform(.startRebalance(plan), "fsck --repair")
     }
 
     private static func words(
@@ -127,18 +108,21 @@ package struct FsckReport: Report {
 
     package func text(_ show: NameStyle) -> String {
         let trash = Self.trash(overview)
-        let files = (restore.lost + restore.suspect).map {
-            "\($0.isCertain ? "lost" : "note")  \(show($0.name)): \($0.problem)\n"
+        let files = losses.files.map {
+            "\($0.fails ? "lost" : "shards")  \(show($0.name)): \($0.problem)\n"
         }
-        let losses =
-            (restore.count == 0 ? "" : "; \(restore.count) files lost data")
-            + (restore.progress.map { "; " + $0 } ?? "") + goals.summary + stripes.summary
+        let advice = losses.count == 0 ? [] : ["next: \(losses.remedy)\n"]
+        let summary =
+            (losses.count == 0 ? "" : "; \(losses.count) files lost data")
+            + (losses.waiting.isEmpty
+                ? "" : "; \(counted(losses.waiting.count, "file")) cannot be read in full")
+            + (losses.progress.map { "; " + $0 } ?? "") + goals.summary + stripes.summary
         let head =
-            (files + goals.lines(show) + stripes.lines(show, overview)).joined()
+            (files + advice + goals.lines(show) + stripes.lines(overview)).joined()
             + "\(checked) sets checked"
             + (trash == 0 ? "" : " (\(trash) stray replicas are retained)")
         if left.isEmpty {
-            guard isClean else { return head + losses }
+            guard isClean else { return head + summary }
             let count = found.count + goals.repaired + stripes.repaired
             return head + (count == 0 ? ": clean" : ": \(count) findings, all corrected")
         }
@@ -151,7 +135,7 @@ package struct FsckReport: Report {
             ])
         }
         return table(rows) + "\n\n" + head + ": \(left.count) findings"
-            + (repair ? " left of \(found.count)" : "") + losses
+            + (repair ? " left of \(found.count)" : "") + summary
     }
 
     package var json: JSON {
@@ -168,9 +152,9 @@ package struct FsckReport: Report {
         return JSON([
             "schema": 1, "sets": checked, "clean": isClean,
             "trash": Self.trash(overview), "findings": list,
-            "files": (restore.lost + restore.suspect).map(\.json),
-            "unchecked_files": restore.unchecked, "below_goal": goals.json,
-            "stripes": stripes.json(overview),
+            "files": losses.failing.flatMap(\.json),
+            "unchecked_files": losses.unchecked, "below_goal": goals.json,
+            "stripes": stripes.json(overview, losses),
         ])
     }
 }

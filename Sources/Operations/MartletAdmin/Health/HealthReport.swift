@@ -55,27 +55,23 @@ package struct HealthReport: PlainReport {
         overview.listening = overview.findListeners()
         try self.init(
             overview, admin, try DamagedFile.all(overview, admin, withPaths: withPaths),
-            try RestoreDamage(admin), Self.shortMasters(overview.status, admin.target),
-            withPaths
-                ? try UndecodableFiles(overview.storage, admin, all: false) : UndecodableFiles())
+            try LostFiles(admin), Self.shortMasters(overview.status, admin.target))
     }
 
     /// Judges a cell without damaged records.
     package init(
-        _ overview: CellOverview, _ source: some SetSource, restore: RestoreDamage = RestoreDamage()
+        _ overview: CellOverview, _ source: some SetSource, losses: LostFiles = LostFiles()
     ) throws(MartletError) {
-        try self.init(overview, source, [], restore, [], UndecodableFiles())
+        try self.init(overview, source, [], losses, [])
     }
 
     private init(
         _ overview: CellOverview, _ source: some SetSource, _ files: [DamagedFile],
-        _ restore: RestoreDamage, _ shortMasters: [MasterID], _ undecodable: UndecodableFiles
+        _ losses: LostFiles, _ shortMasters: [MasterID]
     ) throws(MartletError) {
         var facts = overview.healthFacts(try overview.setFaults(from: source))
         facts.shortMasters = shortMasters
-        let lost = files.filter(\.isLost)
-        facts.lostBlocks = Set(lost.map(\.place)).count + restore.count
-        facts.lostOn = Array(Set(lost.map(\.disk)))
+        facts.lostFiles = losses.count
         let findings = CellHealth.findings(facts)
         // The texts describe the first set of each finding, and count the sets of lost disks.
         let lostDisks = facts.lost.filter { overview.setCount(on: $0) > 0 }
@@ -83,19 +79,23 @@ package struct HealthReport: PlainReport {
             .named(findings.compactMap(\.sets.first) + overview.storage.foreign.prefix(1))
                 + lostDisks.map { .disk($0) }, from: source)
         let words = HealthText(
-            overview: overview, files: files, restore: restore, undecodable: undecodable)
+            overview: overview, losses: losses)
         let mutes = overview.facts.muted.filter { $0.until > overview.facts.time }
         let affected: [HealthFinding.Code: [JSON]] = [
-            .dataLost: lost.map(\.json) + restore.lost.map(\.json),
-            .damagedRecords: files.map(\.json), .shardsMissing: undecodable.json,
+            .dataLost: losses.failing.flatMap(\.json),
+            .damagedRecords: files.map { $0.json(losses) },
+            .shardsMissing: losses.waiting.map { JSON(["id": $0.name, "path": $0.name]) },
         ]
         let lines = findings.filter { finding in
             !mutes.contains { $0.code == finding.code.rawValue }
         }.map { finding in
             let subjects = words.subjects(finding)
             let others = overview.otherFilesText(for: finding)
+            let blocksReads =
+                finding.code == .shardsMissing && !losses.waiting.isEmpty && !facts.isLeaderNew
             return Line(
-                code: finding.code, severity: overview.severity(of: finding),
+                code: finding.code,
+                severity: blocksReads ? .critical : overview.severity(of: finding),
                 cause: words.cause(finding, subjects: subjects) + others.cause,
                 next: others.next + overview.space.remedies(for: finding.code)
                     + words.next(finding),
@@ -109,7 +109,7 @@ package struct HealthReport: PlainReport {
         olderReleases = overview.olderReleases
         redundancy = RedundancyReport(overview)
         notes = [
-            overview.operations.pausedPlan, overview.maintenanceNote, restore.note,
+            overview.operations.pausedPlan, overview.maintenanceNote, losses.progress,
             overview.space.note, overview.upgradeNote, overview.scrubNote,
         ].compactMap {
             $0

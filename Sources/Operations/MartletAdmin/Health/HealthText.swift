@@ -6,9 +6,7 @@ import Wire
 
 struct HealthText {
     let overview: CellOverview
-    let files: [DamagedFile]
-    let restore: RestoreDamage
-    let undecodable: UndecodableFiles
+    let losses: LostFiles
 
     func subjects(_ finding: HealthFinding) -> [String] {
         var names = finding.masters.map { "master \($0)" }
@@ -66,6 +64,10 @@ struct HealthText {
         case .noPlace:
             let disks = finding.count == 1 ? "1 disk accepts" : "\(finding.count) disks accept"
             return "new data cannot be placed: \(disks) it"
+        case .tooFewPlaces where !finding.servers.isEmpty:
+            return
+                "only \(finding.count) hosts accept new data, so replicas share a host; these servers "
+                + "run on the same ones: \(who)"
         case .tooFewPlaces:
             return
                 "only \(finding.count) servers accept new data, so it gets fewer than "
@@ -99,18 +101,15 @@ struct HealthText {
             return "\(who): fewer than \(goal); "
                 + RedundancyReport(overview).setsText
         case .copyIncomplete: return "a member of \(who) has a missing or outdated replica"
-        case .shardsMissing where undecodable.count > 0:
+        case .shardsMissing where !losses.waiting.isEmpty:
             return overview.faults(finding.code).map(\.text).joined()
                 + "; files that cannot be read in full: "
-                + abridged(undecodable.paths.map(printable), to: 20)
+                + abridged(losses.waiting.map { printable($0.name) }, to: 20)
         case .copiesMisplaced: return StorageHealth(overview).misplacement(of: finding.sets).cause
         case .copyingBlocked:
             let reason = first?.task?.waits.map(overview.text) ?? service(of: first?.id)
             return "\(who): waiting for \(reason)"
-        case .dataLost:
-            return losses(
-                byDamage: "no available replica holds these blocks: " + abridged(lostBlocks),
-                byRestore: restore.cause)
+        case .dataLost: return losses.cause
         case .archiveBehind:
             let lag = Amounts.duration(UInt64(overview.archive.lagSeconds))
             let fault = overview.archive.through == .none ? "is not complete after" : "is behind by"
@@ -123,18 +122,6 @@ struct HealthText {
                 + "version is unknown"
         default: return abridged(overview.faults(finding.code).map(\.text), separator: "; ")
         }
-    }
-
-    /// The texts for those sources of DATA_LOST that are present.
-    private func losses(byDamage: String, byRestore: String) -> String {
-        guard restore.count > 0 else { return byDamage }
-        return lostBlocks.isEmpty ? byRestore : byDamage + "; " + byRestore
-    }
-
-    /// The lost blocks, each listed once even if several servers report it.
-    private var lostBlocks: [String] {
-        var seen: Set<DamagedPlace> = []
-        return files.filter { $0.isLost && seen.insert($0.place).inserted }.map(\.text)
     }
 
     // MARK: What to do
@@ -174,6 +161,8 @@ struct HealthText {
         case .setNotServing:
             let way = self.set(finding.sets.first).flatMap { LossPlan.advice(for: $0, overview) }
             return way ?? "martlet explain \(set)"
+        case .tooFewPlaces where !finding.servers.isEmpty:
+            return "start or add a chunk server on another host, or move one of these there"
         case .noPlace, .tooFewPlaces, .diskFull: return nextForShortage(finding.code)
         case .writesFail:
             return rebalancing
@@ -202,7 +191,7 @@ struct HealthText {
         case .setUnderReplicated, .copyIncomplete, .copyingBlocked:
             return "martlet explain \(set)"
         case .copiesMisplaced: return StorageHealth(overview).misplacement(of: finding.sets).next
-        case .dataLost: return losses(byDamage: nextForLost, byRestore: restore.next)
+        case .dataLost: return nextForLost
         case .damagedRecords: return "martlet scrub status; if more damage appears, replace \(disk)"
         case .copiesDisputed: return "martlet scrub status, and martlet verify PATH"
         default: return nextForDiagnosed(finding.code)
@@ -220,10 +209,10 @@ struct HealthText {
                 + "; if others wait for a blocked client, martlet client evict drops its writes"
         case .shardsMissing
         where overview.storage.degraded.flatMap(\.unsound).allSatisfy(\.isGivenUp):
-            return "remove or replace the files that martlet fsck lists"
+            return "the shards are rebuilt if a host with too few of them has a disk with room; "
+                + "otherwise add a disk, or remove the files that martlet fsck lists"
         case .shardsMissing where overview.storage.degraded.contains(where: { $0.isUndecodable() }):
-            return "start the servers that are down; " + Self.lossAdvice
-                + ", and then remove or replace the files"
+            return startAdvice + Self.lossAdvice + "; then follow martlet fsck"
         case .shardsMissing:
             return
                 "start any server that is down, and replace any failed disk; after the repair "
@@ -344,14 +333,18 @@ struct HealthText {
             + "martlet explain \(handle)"
     }
 
+    private var startAdvice: String {
+        let down = overview.status.servers.filter { !$0.isUp }.map(\.name)
+        return down.isEmpty ? "" : "start \(abridged(down)), which may hold the data; "
+    }
+
+    /// Damage blocks repairs and drains until it is given up, even if its file is removed later.
     private var nextForLost: String {
-        let lost = files.filter(\.isLost)
-        let absent = Set(lost.flatMap(\.absent)).sorted().map { overview.name(of: $0) }
-        let start =
-            absent.isEmpty ? "" : "start \(abridged(absent)), which may hold the data; otherwise "
-        let sets = Set(lost.compactMap(\.set)).sorted().map(\.description)
-        return start
-            + "restore the file from a backup (martlet put --force), or give up the block: martlet "
-            + "set accept-loss \(sets.first ?? "SET")"
+        let isDamaged = overview.status.servers.flatMap(\.disks).contains { $0.scrub.damaged > 0 }
+        let damage =
+            startAdvice
+            + "if no disk can return with the damaged blocks, give them up (martlet set "
+            + "accept-loss --all); "
+        return (isDamaged ? damage : "") + "martlet fsck lists the ranges; " + losses.remedy
     }
 }

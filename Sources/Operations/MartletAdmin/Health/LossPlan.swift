@@ -17,9 +17,6 @@ package struct LossPlan {
     let former: Epoch?
     /// No replica is left, so the set resumes empty (C29).
     let isTotal: Bool
-    /// The remaining replicas lack synced writes, and the leader can list the files (C30).
-    private let needsAudit: Bool
-
     package init(set number: UInt64, _ overview: CellOverview) throws(MartletError) {
         guard let set = overview.set(SetID(rawValue: number)) else {
             throw MartletError(.notFound, "there is no set \(number) (martlet fsck)")
@@ -97,7 +94,7 @@ package struct LossPlan {
         members = isEnough ? there.map(\.disk).sorted() : [primary]
         (self.primary, isTotal) = (primary, best == nil)
         former = isFormer ? best?.epoch : nil
-        needsAudit = isFormer || overview.hosts.outdatedDisks.contains(primary)
+
         absent = configuration.members.filter { member in
             isFormer || !there.contains { $0.disk == member }
         }
@@ -143,8 +140,7 @@ package struct LossPlan {
     package var operation: Operation {
         let epoch = set.configuration.epoch
         if isTotal { return .abandonSet(id, epoch, chunks: set.chunks, on: primary) }
-        let loss = Operation.acceptLoss(id, epoch, members: members, primary: primary)
-        return needsAudit ? .together([loss, .auditSet(id)], isForced: false) : loss
+        return .acceptLoss(id, epoch, members: members, primary: primary)
     }
 
     package func text(_ overview: CellOverview) -> String {
@@ -162,7 +158,7 @@ package struct LossPlan {
         if let former {
             lines = [
                 "resumes from: \(names(members)), which left the set after epoch \(former); later "
-                    + "writes are lost, and their blocks read as old data or zeros"
+                    + "writes are lost"
             ]
         } else {
             lines = ["resumes from: \(names(members)) (damaged or outdated)"]
@@ -175,13 +171,8 @@ package struct LossPlan {
         lines.append(
             "lost: the blocks that are damaged on "
                 + (members.count == 1 ? "that replica" : "all of these replicas")
-                + "; if the position of a damaged record is unknown, its blocks may read as older "
-                + "data (martlet verify lists the affected files, and the servers log each record)")
-        if former == nil {
-            lines.append(
-                "martlet fsck lists the files with missing blocks; overwritten ranges "
-                    + "read as older data")
-        }
+                + "; a file that may have lost writes fails with EIO until you accept or replace it"
+        )
         return lines.joined(separator: "\n")
     }
 }

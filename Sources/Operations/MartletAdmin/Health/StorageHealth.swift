@@ -28,10 +28,13 @@ struct StorageHealth {
         let shared = sets.filter { !storage.crowded.contains($0) && !storage.foreign.contains($0) }
         if !shared.isEmpty {
             let cause = "share a server, host or rack although another one is available"
-            found.append(("replicas of \(names(shared)) \(cause)", "martlet fsck --repair"))
+            let next =
+                "the leader moves them when that one has a disk with room, and no server is in "
+                + "maintenance; martlet fsck shows the progress"
+            found.append(("replicas of \(names(shared)) \(cause)", next))
         }
         if let first = storage.crowded.first {
-            let cause = "lie on a host that has more than its share of their stripes"
+            let cause = "lie on a host or in a rack that has more than its share of their stripes"
             let next =
                 "the leader moves the shards when another host has a disk with room, and no "
                 + "server is in maintenance; martlet explain \(first)"

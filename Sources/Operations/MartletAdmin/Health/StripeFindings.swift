@@ -1,44 +1,13 @@
-// The degraded groups and the undecodable files, as `fsck` reports them.
+// The degraded groups, as `fsck` reports them.
 
 import Base
-import Client
 import Glibc
 import MartletKit
 import Wire
 
-/// The live files with a stripe that cannot be decoded now.
-struct UndecodableFiles {
-    private static let named = 1_000
-    /// Without `all`, the search ends after this many pages, or about a million files.
-    private static let pages = 64
-
-    private(set) var paths: [String] = []
-    private(set) var count = 0
-
-    init() {}
-
-    init(_ facts: StorageFacts, _ admin: Admin, all: Bool) throws(MartletError) {
-        var cursor: UInt64? = facts.degraded.contains { $0.isUndecodable() } ? 0 : nil
-        for _ in 0..<(all ? Int.max : Self.pages) {
-            guard let first = cursor else { return }
-            let reply = try admin.request("stripes") { () throws(FileError) in
-                try admin.fileSystem.ask(.undecodable(from: first), admin.cancellation)
-            }
-            guard case .paths(let page, let next) = reply else {
-                throw MartletError(file: .io, "stripes")
-            }
-            paths += page.prefix(Self.named - paths.count).map(\.name)
-            (count, cursor) = (count + page.count, next)
-        }
-    }
-
-    var json: [JSON] { paths.map { JSON(["id": $0, "path": $0]) } }
-}
-
 struct StripeFindings {
     private let found: UInt64
     private let facts: StorageFacts
-    private let files: UndecodableFiles
 
     var isClean: Bool { facts.degradedCount == 0 }
     /// The number of groups that were rebuilt during the wait.
@@ -53,25 +22,28 @@ struct StripeFindings {
             facts = try admin.storage()
         }
         (found, self.facts) = (first.degradedCount, facts)
-        files = try UndecodableFiles(facts, admin, all: true)
+
     }
 
-    func lines(_ show: NameStyle, _ overview: CellOverview) -> [String] {
+    func lines(_ overview: CellOverview) -> [String] {
         facts.degraded.map { GroupDescription($0, overview).summary + "\n" }
-            + files.paths.map { "shards  \(show($0)): a stripe cannot be decoded now\n" }
     }
 
     /// The addition to the last line of the report.
     var summary: String {
-        (isClean ? "" : "; shards are missing in \(counted(facts.degradedCount, "group"))")
-            + (files.count == 0 ? "" : "; \(counted(files.count, "file")) cannot be read in full")
+        isClean ? "" : "; shards are missing in \(counted(facts.degradedCount, "group"))"
     }
 
-    func json(_ overview: CellOverview) -> JSON {
-        JSON([
+    func json(_ overview: CellOverview, _ losses: LostFiles) -> JSON {
+        let groups = Set(facts.degraded.map(\.id))
+        let files = losses.files.filter { file in
+            file.spans.contains { $0.kind == .unavailable || groups.contains($0.set) }
+        }
+        return JSON([
             "degraded_groups": facts.degradedCount,
             "groups": facts.degraded.map { GroupDescription($0, overview).json },
-            "undecodable_files": files.count, "files": files.json,
+            "undecodable_files": files.count,
+            "files": files.map { JSON(["id": $0.name, "path": $0.name]) },
         ])
     }
 }

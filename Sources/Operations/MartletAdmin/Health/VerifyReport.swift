@@ -20,6 +20,7 @@ package struct VerifyReport: Report {
         var what: String
         /// `set` is a group.
         var isCoded = false
+        var length = UInt64(Limits.block)
     }
 
     private typealias File = (attributes: Attributes, path: String)
@@ -31,6 +32,8 @@ package struct VerifyReport: Report {
         var copies: UInt64 = 0
         /// The problems of each file that has any.
         var problems: [[Problem]] = []
+        /// The files that the account of lost data already has. They are not read.
+        var lost: [(inode: InodeID, path: String)] = []
     }
 
     /// The files that one thread opens together. One query for a set then serves all of them.
@@ -44,9 +47,8 @@ package struct VerifyReport: Report {
 
     package init(_ paths: [RemotePath], _ admin: Admin, _ progress: ToolProgress) throws {
         let overview = try admin.overview(with: [])
-        let restore = try RestoreDamage(admin, all: true)
-        let lost = Dictionary(restore.lost.map { ($0.inode, $0) }) { $1 }
-        if let progress = restore.progress { Warnings.report(progress) }
+        let known = try LostFiles(admin, all: true)
+        let lost = Dictionary(known.failing.map { ($0.inode, $0) }) { $1 }
         progress.begin("verifying")
         try Self.forEachGroup(in: paths, admin) { files in
             // Large files get a thread each.
@@ -61,6 +63,25 @@ package struct VerifyReport: Report {
                 total.blocks += tally.blocks
                 total.copies += tally.copies
                 total.problems += tally.problems
+                total.lost += tally.lost
+            }
+        }
+        // The reads may have met damage that the account did not have.
+        let losses = total.problems.isEmpty ? known : try LostFiles(admin, all: true)
+        if let progress = losses.progress { Warnings.report(progress) }
+        let visited = Dictionary(total.lost.map { ($0.inode, $0.path) }) { $1 }
+        let affected = losses.failing.filter {
+            visited[$0.inode] != nil || paths.contains(where: $0.isWithin)
+        }
+        let names = Set(affected.map(\.name))
+        total.problems.removeAll { names.contains($0[0].path) }
+        total.problems += affected.map { file in
+            let what = file.problem
+            return file.spans.map {
+                Problem(
+                    path: visited[file.inode] ?? file.name, offset: $0.bytes.lowerBound,
+                    set: $0.set,
+                    disk: "", what: what, length: UInt64($0.bytes.count))
             }
         }
     }
@@ -100,18 +121,15 @@ package struct VerifyReport: Report {
     }
 
     private static func verify(
-        _ files: [File], _ admin: Admin, _ overview: CellOverview, _ lost: [InodeID: RestoreLoss],
+        _ files: [File], _ admin: Admin, _ overview: CellOverview, _ lost: [InodeID: LostFile],
         _ progress: ToolProgress
     ) throws(MartletError) -> Tally {
         var tally = Tally(files: UInt64(files.count))
         var opened: [(file: OpenFile, path: String)] = []
         defer { for (file, _) in opened { admin.fileSystem.release(file) } }
         for (file, path) in files {
-            if let loss = lost[file.inode] {
-                // Its missing chunks may read as holes, on which all replicas agree.
-                let problem = Problem(
-                    path: path, offset: loss.offset, set: loss.set, disk: "", what: loss.problem)
-                tally.problems.append([problem])
+            if lost[file.inode] != nil {
+                tally.lost.append((file.inode, path))
                 continue
             }
             do throws(FileError) {
@@ -191,7 +209,7 @@ package struct VerifyReport: Report {
         let list = problems.joined().map { problem in
             JSON([
                 "id": problem.path, "offset": problem.offset, "set": problem.set.rawValue,
-                "chunkserver": problem.disk, "problem": problem.what,
+                "length": problem.length, "chunkserver": problem.disk, "problem": problem.what,
             ])
         }
         return JSON([

@@ -158,11 +158,18 @@ extension CellOverview {
         }
         let hosts = HostMap(
             status.servers.map { ($0.id, $0.address) }, countsServers: storage.countsServers)
-        return SetListing(movable) { [view] disk, column in
+        let view = view
+        let codes = Set(sets.flatMap(\.groups).map(\.code))
+        let searches = Dictionary(
+            uniqueKeysWithValues: codes.map { code in
+                let racks = ColumnSearch.racks(for: GroupClass(code), in: view, hosts: hosts)
+                return (code, ColumnSearch(GroupClass(code), in: view, hosts: hosts, racks: racks))
+            })
+        return SetListing(movable) { disk, column in
             (set(column.set)?.groups ?? []).allSatisfy { group in
-                ColumnSearch(GroupClass(group.code), in: view, hosts: hosts).isSubstitute(
+                searches[group.code]?.isSubstitute(
                     disk, for: column.members[0],
-                    beside: group.columns.filter { $0.set != column.set }.map(\.disk))
+                    beside: group.columns.filter { $0.set != column.set }.map(\.disk)) ?? true
             }
         }
     }

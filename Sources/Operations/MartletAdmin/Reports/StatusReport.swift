@@ -8,7 +8,7 @@ package struct StatusReport: PlainReport {
     private let overview: CellOverview
     /// Masters that the cell removed but that are still running.
     private let removed: [String]
-    private let restore: RestoreDamage
+    private let losses: LostFiles
 
     private var status: CellStatus { overview.status }
     private var content: UInt64 { overview.summary.contentBytes }
@@ -17,13 +17,13 @@ package struct StatusReport: PlainReport {
     package init(_ admin: Admin) throws(MartletError) {
         let overview = try admin.overview(with: [])
         let removed = MasterProbe.removed(admin.target, overview.status).map(\.name)
-        self.init(overview, removed: removed, restore: try RestoreDamage(admin, waits: false))
+        self.init(overview, removed: removed, losses: try LostFiles(admin, patience: .zero))
     }
 
     package init(
-        _ overview: CellOverview, removed: [String] = [], restore: RestoreDamage = RestoreDamage()
+        _ overview: CellOverview, removed: [String] = [], losses: LostFiles = LostFiles()
     ) {
-        self.restore = restore
+        self.losses = losses
         self.overview = overview
         self.removed = removed
     }
@@ -42,7 +42,7 @@ package struct StatusReport: PlainReport {
         let isHealthy =
             sets.healthy == sets.total && status.masters.allSatisfy(\.isUp)
             && status.servers.allSatisfy(\.isUp)
-            && total(\.scrub.damaged) + total(\.scrub.disputed) == 0 && restore.count == 0
+            && total(\.scrub.damaged) + total(\.scrub.disputed) == 0 && losses.count == 0
             && overview.storage.degradedCount == 0
         var rows = [["MASTER", "ADDRESS", "STATE", "DURABLE"]]
         for master in status.masters {
@@ -67,13 +67,13 @@ package struct StatusReport: PlainReport {
             ])
         }
         let ratio = self.ratio.map { Amounts.decimal($0, places: 2) } ?? "-"
-        var notes = [overview.operations.pausedPlan, overview.maintenanceNote, restore.progress]
+        var notes = [overview.operations.pausedPlan, overview.maintenanceNote, losses.progress]
             .compactMap { $0 }
         if overview.storage.isEnabled {
             notes.append("stripes       \(Amounts.human(overview.storage.codedBytes)) are coded")
         }
-        if restore.count > 0 {
-            notes.append("restore       files that lost data: \(restore.count) (see martlet fsck)")
+        if losses.count > 0 {
+            notes.append("lost          files that lost data: \(losses.count) (see martlet fsck)")
         }
         if overview.summary.uncounted > 0 {
             notes.append(

@@ -12,6 +12,8 @@ package struct CodeChoice {
     private let noun: String
     /// The most shards on one host.
     private let most: Int
+    /// Nil unless the hosts stand in several racks.
+    private let survivesRack: Bool?
 
     /// Refuses a code that does not fit, and names the widest codes that do.
     init(_ groups: GroupClass, in cell: StorageReport) throws(MartletError) {
@@ -33,7 +35,10 @@ package struct CodeChoice {
                         : "These codes fit, also with fewer data shards: "
                             + widest.map(\.description).joined(separator: ", ")))
         }
-        self.most = most
+        let racks = cell.supplement.racks
+        let all = cell.hosts.map { $0.count { groups.medium ?? $0 == $0 } }
+        let racked = code.mostShards(onOneOf: all, inRacks: racks)
+        (self.most, survivesRack) = (racked ?? most, Set(racks).count > 1 ? racked != nil : nil)
     }
 
     package func check(key: ClientKey?) throws(MartletError) {
@@ -53,13 +58,17 @@ package struct CodeChoice {
         let cost = Amounts.decimal(Double(code.width) / Double(code.data), places: 2)
         return "\(code) stores \(cost) bytes for each byte, and in this cell survives the loss of "
             + first + (most == 1 ? "" : ", or of \(counted(code.parity, "disk"))")
+            + (survivesRack == true ? ", or of a rack" : "")
     }
 
     /// Nil unless replicas at this goal survive more.
     package func warning(against goal: Redundancy) -> String? {
         let tolerated = min(goal.toleratedLosses, hostCount - 1)
-        guard lostHosts < tolerated else { return nil }
-        return survival
-            + ", but the goal \(goal) survives the loss of \(counted(tolerated, noun))"
+        let losses =
+            (lostHosts < tolerated ? [counted(tolerated, noun)] : [])
+            + (survivesRack == false && tolerated > 0 ? ["a rack"] : [])
+        guard !losses.isEmpty else { return nil }
+        return survival + ", but the goal \(goal) survives the loss of "
+            + losses.joined(separator: ", or of ")
     }
 }

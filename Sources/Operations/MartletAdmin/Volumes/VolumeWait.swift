@@ -31,7 +31,9 @@ package struct VolumeWait {
         let report = try service.storage(of: [id])
         total = max(total, status.movingBytes ?? 0)
         var blocker: String?
-        if status.movingBytes == 0 {
+        if status.movingBytes == 0, report.supplement.misplaced.contains(id) {
+            (phase, blocker) = (.moving, "the leader's moves to better disks (martlet health)")
+        } else if status.movingBytes == 0 {
             blocker = advance(report.deletions)
         } else {
             phase = .moving

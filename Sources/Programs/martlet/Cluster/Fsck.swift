@@ -18,13 +18,13 @@ struct Fsck: ParsableCommand {
         commandName: "fsck",
         abstract: "Check that the chunk servers hold the replicas that the masters expect.",
         discussion: """
-            Without --repair, nothing is changed. Exit codes: 0, no findings; 1, all findings \
+            It also lists the files that lost data. Exit codes: 0, no findings; 1, all findings \
             corrected; 4, findings remain; 8, the check failed; 16, usage error.
             """)
 
     @Flag(
         help: """
-            Move misplaced replicas, and wait until the cell has added missing replicas and \
+            Wait until the cell has added missing replicas, moved misplaced ones and \
             removed surplus ones. Replicas that the masters do not know are never touched.
             """)
     var repair = false

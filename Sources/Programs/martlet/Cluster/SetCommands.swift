@@ -41,9 +41,9 @@ struct SetAcceptLoss: ParsableCommand {
     mutating func run() throws {
         let admin = try cell.admin("set accept-loss")
         defer { admin.close() }
-        var overview = try admin.overview(
+        let overview = try admin.overview(
             with: set.map { .named([SetID(rawValue: $0)]) } ?? [.irregular])
-        overview.hosts = try admin.hosts(of: overview)
+
         let plans = try set.map { [try LossPlan(set: $0, overview)] } ?? LossPlan.all(in: overview)
         let refusals = abridged(LossPlan.refusals(in: overview).map(\.message), separator: "\n")
         guard !plans.isEmpty else {
@@ -60,6 +60,6 @@ struct SetAcceptLoss: ParsableCommand {
             try admin.perform(plan.operation, "set accept-loss")
             print("set \(plan.id) is resuming: martlet fsck shows when it is fully replicated")
         }
-        print("next: martlet fsck and martlet verify PATH list the files that lost data")
+        print("next: martlet fsck lists the files that lost data")
     }
 }

@@ -66,9 +66,8 @@ struct VolumePromote: ParsableCommand {
             let base = try isResumed ? nil : mirror.promote()
             if !withoutSettings { try apply(settings, below: path, service) }
             if !settings.isEmpty { try service.keep([], for: mirror.volume) }
-            if let loss = try RestoreDamage.warning(forMirror: path, admin) {
-                Warnings.report(loss)
-            }
+            let losses = try LostFiles(admin, all: true).within(path)
+            if losses.count > 0 { Warnings.report("in the mirror, " + losses.cause) }
             return (path, base)
         }
         if json { return print(json: ["volume": path.text, "snapshot": base?.name]) }

@@ -78,8 +78,9 @@ struct VolumeReplicate: ParsableCommand {
                 from: .init(path, in: near.target.cell, called: nearName, service),
                 to: .init(mirror, in: far.target.cell, called: farName, target), progress)
             let summary = try replicator.run(isForced: force, prunes: prune)
-            if let loss = try RestoreDamage.warning(forMirror: mirror, far) {
-                Warnings.report(loss)
+            let losses = try LostFiles(far, all: true).within(mirror)
+            if losses.count > 0 {
+                throw MartletError(.partlyDone, "in the mirror, " + losses.cause)
             }
             return (path, summary, replicator.tag, progress.state.bytes)
         }

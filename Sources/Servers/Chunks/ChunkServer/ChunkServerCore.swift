@@ -172,6 +172,7 @@ package struct ChunkServerCore: NodeCore {
         case .disk(let operation, let result):
             apply(store.completed(operation, result, now: now))
         case .frame(let peer, let frame): take(frame, from: peer)
+        case .connected(.master(let master), let version): noteVersion(version, of: master)
         case .connected: break
         case .clientKey(let connection, let key): clients.authenticate(connection, key: key)
         case .stop: store.expediteMark()
@@ -208,7 +209,9 @@ package struct ChunkServerCore: NodeCore {
             effects.append(.send(peer, echo.frame(request: frame.request)))
         case (.pathProbe, .master(let master)): answerPathProbe(frame, from: master)
         case (.linkProbe, .master), (.linkProbe, .server): forwardProbe(frame, from: peer)
-        case (.auditRequest, .master) where phase == .serving: answerAudit(frame, from: peer)
+        case (.probeRequest, .master(let master)) where phase.isReadable:
+            takeProbes(frame, from: master)
+        case (.auditRequest, .master): break
         case (.archiveWrite, .master(let master)): takeArchiveWrite(frame, from: master)
         case (.archiveQuery, .client(let connection)):
             takeArchiveQuery(frame, Asker(connection: connection, request: frame.request))

@@ -115,6 +115,10 @@ package struct Supervisor: Sendable {
             if operation.changesAnySet { cluster.reviews.addAllSets() }
             for disk in operation.disksWithNewMedium { cluster.reviews.addSets(on: disk) }
             rounds.request()
+        case .judge(let verdicts):
+            for judged in verdicts.chunks where judged.place.chunk.isShard {
+                groups.noteReview(of: judged.place.set, context)
+            }
         case .createGroup, .endGroup, .client(_, _, _, .volume(.moveStripe)):
             if outcome == .done { followGroups(after: action, context) }
         default: break
@@ -168,7 +172,8 @@ package struct Supervisor: Sendable {
                 "cannot complete the restore: earlier restores have used up the cell's "
                     + "identifiers", isAlarm: true)
         // Completing one of these commands does not trigger a round, even after a failure.
-        case .seed, .event, .volumeStep, .archive, .schedule, .coldBarrier, .exemption, .date:
+        case .seed, .event, .volumeStep, .archive, .schedule, .coldBarrier, .exemption, .date,
+            .verdicts:
             return
         case .changeGroup(let group): groups.finishChange(of: group)
         case .createSet, .createGroup, .operate, .skipRestore, .absentDisks, .tick, .checkpoint,
@@ -182,6 +187,11 @@ package struct Supervisor: Sendable {
 
     /// The first sets that have data on another medium than their own.
     package func foreignSets(limit: Int) -> [SetID] { Array(census.foreign.prefix(limit)) }
+
+    /// Whether data that asks for this medium is on another one.
+    package func hasForeignData(for medium: Medium, _ context: MasterContext) -> Bool {
+        census.foreign.contains { context.metadata.cluster.setClass(of: $0).medium == medium }
+    }
 
     package mutating func requestRound() { rounds.request() }
 
@@ -425,7 +435,8 @@ package struct Supervisor: Sendable {
             }
         }
         context.inference.observe(state, context.metadata)
-        let foreign = cluster.replaceableMember(of: state, context)
+        let foreign = cluster.replaceableMember(
+            of: state, misplaced: census.misplacedMember(of: state), context)
         state = repairer.assignTask(to: state, foreign: foreign, &cluster.sets, &context)
         if state.hasTaskWork(context) { return RepairRank(state) }
         finishReview(of: state, context)
@@ -448,7 +459,7 @@ package struct Supervisor: Sendable {
             || state.hasTaskWork(context) || repairer.queue.openMove(of: state.id) != nil
             || state.replica(on: set.primary)?.hasDetail == true
             || !cluster.views.cell.connects(set.primary, to: set.members)
-            || !state.foreignMembers(context).isEmpty
+            || !state.foreignMembers(context).isEmpty || census.misplacedMember(of: state) != nil
     }
 
     /// Compares the tables with a full recomputation. This visits every set, so it is for tests.
@@ -482,7 +493,7 @@ extension Operation {
     /// Whether the operation may change sets that its outcome does not name.
     fileprivate var changesAnySet: Bool {
         switch self {
-        case .emptyTrash, .auditSet: true
+        case .emptyTrash, .auditSet, .doubtSet: true
         case .together(let operations, _):
             operations.contains {
                 switch $0 {

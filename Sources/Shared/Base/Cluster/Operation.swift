@@ -61,8 +61,12 @@ package enum Operation: Hashable, Coded {
     /// Gives up all replicas of a set, which resumes empty on the disk (C29). Refused if the set
     /// has left this epoch, or has more chunks than the operator saw.
     case abandonSet(SetID, Epoch, chunks: UInt32, on: DiskID)
-    /// Closes a set that lacks synced writes for good. The leader then lists its lost files (C30).
+    /// Closes a set that lacks synced writes for good, in a log of format 5.
     case auditSet(SetID)
+    /// The same, and opens an inquiry into its chunks. The records up to this one are intact (L1).
+    case doubtSet(SetID, intactThrough: RecordNumber)
+    /// Makes the doubtful chunks of these files readable as they are (L5).
+    case acceptFiles([InodeID])
     /// Sets the medium of a disk. One that its server has detected never replaces an operator's.
     case setMedium(DiskID, Medium, isDetected: Bool)
 
@@ -87,6 +91,8 @@ package enum Operation: Hashable, Coded {
         case .abandonSet(let set, let epoch, let chunks, let disk):
             writer.put(tag: 24, set, epoch, chunks, disk)
         case .auditSet(let set): writer.put(tag: 25, set)
+        case .doubtSet(let set, let number): writer.put(tag: 27, set, number)
+        case .acceptFiles(let files): writer.put(tag: 28, files)
         case .setMedium(let disk, let medium, let isDetected):
             writer.put(tag: 26, disk, medium, isDetected)
         case .configure(let settings): writer.put(tag: 13, settings)
@@ -143,6 +149,8 @@ package enum Operation: Hashable, Coded {
                 reader.get(), reader.get(), chunks: reader.get(), on: reader.get())
         case 25: self = try .auditSet(reader.get())
         case 26: self = try .setMedium(reader.get(), reader.get(), isDetected: reader.get())
+        case 27: self = try .doubtSet(reader.get(), intactThrough: reader.get())
+        case 28: self = try .acceptFiles(reader.get(atMost: Verdicts.limit))
         case let tag: throw .invalid(field: "operation", value: UInt64(tag))
         }
     }

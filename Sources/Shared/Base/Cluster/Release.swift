@@ -36,6 +36,7 @@ extension Operation {
         switch self {
         // Log format 5 stores this umask as the absence of one.
         case .allow(let key): key.owner?.umask == 0o022
+        case .doubtSet, .acceptFiles: true
         case .together(let operations, _): operations.contains(where: \.needsUpgrade)
         default: false
         }

@@ -144,6 +144,11 @@ package struct SetView: Hashable, Coded {
     /// The highest record number that clients have reported with a file's size. A backup that has
     /// committed this record may serve reads. In an order, the set must have it (C30).
     package var number: RecordNumber
+    /// A client needs the leader's verdict before it reads or writes a chunk of the set (L2).
+    package var isDoubted = false
+
+    /// This bit of the encoded number holds `isDoubted`. No record number is that large.
+    private static let doubtFlag: UInt64 = 1 << 62
 
     package init(
         configuration: SetConfiguration, locations: [DiskLocation],
@@ -156,12 +161,15 @@ package struct SetView: Hashable, Coded {
     package func encode(into writer: inout ByteWriter) {
         configuration.encode(into: &writer)
         writer.writeList(locations) { $1.encode(into: &$0) }
-        writer.write(number)
+        writer.write(number.rawValue | (isDoubted ? Self.doubtFlag : 0))
     }
     package init(from reader: inout ByteReader) throws(DecodeError) {
         configuration = try SetConfiguration(from: &reader)
         locations = try reader.readList(bound: Limits.members, DiskLocation.init(from:))
-        number = try reader.read()
+        let last = try reader.read(UInt64.self)
+        (number, isDoubted) = (
+            RecordNumber(rawValue: last & ~Self.doubtFlag), last & Self.doubtFlag != 0
+        )
     }
 }
 
@@ -296,12 +304,4 @@ package enum DiskFill: UInt8, Hashable, Comparable, Sendable {
     package init(from reader: inout ByteReader) throws(DecodeError) {
         self = try reader.readCase("fill of a disk")
     }
-}
-
-/// What an operator has given up of a set.
-package enum SetLoss: Sendable {
-    /// The last writes, because only outdated replicas were left (C30).
-    case writes
-    /// All data (C29).
-    case replicas
 }

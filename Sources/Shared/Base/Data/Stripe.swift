@@ -39,7 +39,19 @@ package struct ErasureCode: Hashable, Comparable, Coded, LosslessStringConvertib
         (1...parity).first { most in hosts.reduce(0) { $0 + min($1, most) } >= width }
     }
 
+    /// The same if no rack gets more shards than the code can lose (E19). `racks` has the number of
+    /// each host's rack, or 0 if it is unknown. Returns nil if the racks do not allow that.
+    package func mostShards(onOneOf hosts: [Int], inRacks racks: [UInt32]) -> Int? {
+        guard racks.contains(where: { $0 != 0 }) else { return nil }
+        return (1...parity).first { most in
+            var room: [UInt32: Int] = [:]
+            for (disks, rack) in zip(hosts, racks) { room[rack, default: 0] += min(disks, most) }
+            return room.reduce(0) { $0 + ($1.key == 0 ? $1.value : min($1.value, parity)) } >= width
+        }
+    }
+
     package func encode(into writer: inout ByteWriter) { writer.write(rawValue) }
+
     package init(from reader: inout ByteReader) throws(DecodeError) {
         let byte = try reader.read(UInt8.self)
         guard let code = ErasureCode(data: Int(byte >> 4), parity: Int(byte & 15)) else {
@@ -54,6 +66,11 @@ package struct StripeID: Identifier {
     package let rawValue: UInt64
     package init(rawValue: UInt64) { self.rawValue = rawValue }
     package static let none = StripeID(rawValue: 0)
+
+    /// Each encoding raises the identifier of its layer, so the sum changes with any of the layers.
+    package static func sum(_ stripes: some Sequence<StripeID>) -> StripeID {
+        StripeID(rawValue: stripes.reduce(0) { $0 &+ $1.rawValue })
+    }
 }
 
 package struct Stripe: Hashable, Coded {

@@ -9,22 +9,18 @@ package struct LayerBounds: Hashable, Coded {
     package var length: UInt32
     /// False for the top layer of a live file, which writers can change.
     package var isFrozen: Bool
-    /// The layer had content in the metadata dump that the cell was restored from. If it is empty
-    /// now, that content is lost.
-    package var mustExist: Bool
-
-    package init(truncation: UInt32, length: UInt32, isFrozen: Bool, mustExist: Bool = false) {
-        (self.truncation, self.length) = (truncation, length)
-        (self.isFrozen, self.mustExist) = (isFrozen, mustExist)
+    package init(truncation: UInt32, length: UInt32, isFrozen: Bool) {
+        (self.truncation, self.length, self.isFrozen) = (truncation, length, isFrozen)
     }
 
+    /// Protocol 8 has a flag at the end, which is now unused.
     package func encode(into writer: inout ByteWriter) {
-        writer.put(truncation, length, isFrozen, mustExist)
+        writer.put(truncation, length, isFrozen, false)
     }
+
     package init(from reader: inout ByteReader) throws(DecodeError) {
-        try self.init(
-            truncation: reader.get(), length: reader.get(), isFrozen: reader.get(),
-            mustExist: reader.get())
+        try self.init(truncation: reader.get(), length: reader.get(), isFrozen: reader.get())
+        _ = try reader.readBool()
     }
 }
 
@@ -33,7 +29,7 @@ package struct ChunkLayer: Hashable, Coded {
     /// The replica set, or the group of a coded layer.
     package var set: SetID
     package var bounds: LayerBounds
-    /// Only the last layer of a chain can be coded.
+    /// Nil for a layer in replicas.
     package var stripe: Stripe?
 
     package init(chunk: ChunkID, set: SetID, bounds: LayerBounds) {
@@ -45,6 +41,8 @@ package struct ChunkLayer: Hashable, Coded {
             truncation: truncation, length: UInt32(Limits.chunk), isFrozen: false)
         self.init(chunk: place.chunk, set: place.set, bounds: bounds)
     }
+
+    package var place: LayoutChunk { LayoutChunk(chunk: chunk, set: set) }
 
     /// The stored chunks: the layer itself, or its shards.
     package var parts: [ChunkLayer] { stripe.map { $0.columns.indices.map($0.shard) } ?? [self] }
@@ -103,7 +101,7 @@ package enum LayerJob: Hashable, Coded {
     case flatten(InodeID, index: UInt32)
     /// Freezes a cold file, of which this chunk can become a stripe.
     case freeze(InodeID, index: UInt32)
-    /// Stores a frozen layer without a parent as a stripe.
+    /// Stores a frozen layer as a stripe.
     case encode(ChunkID)
     /// Writes the shards that a stripe lacks in the replacement of its group.
     case rebuild(ChunkLayer, into: ChunkLayer)
@@ -137,8 +135,8 @@ package struct LayerBypass: Hashable, Listed {
     package var next: ChunkID?
     /// The last record of the copied blocks, which a backup needs before it may answer (C13).
     package var number: SetNumber
-    /// The stripe that the worker has read for the last skipped layer (E12). `VolumeChange` encodes
-    /// it.
+    /// The `sum` of the stripes that the worker has read for the skipped layers (E12).
+    /// `VolumeChange` encodes it.
     package var stripe = StripeID.none
 
     package init(target: ChunkID, skipped: [ChunkID], next: ChunkID?, number: SetNumber) {

@@ -92,6 +92,25 @@ package struct StripeManifest: Hashable, Sendable {
         }
     }
 
+    /// The blocks of the layer that are given up, or that neither their own shard nor k others can
+    /// supply. `isReadable` takes a position and a row.
+    package func lostBlocks(isReadable: (Int, Int) -> Bool) -> [Int] {
+        func isLost(_ row: Int, in own: Int) -> Bool {
+            if entry(row, in: own)?.codec == .lost { return true }
+            guard !isReadable(own, row) else { return false }
+            let range = bytes(of: row..<row + 1, in: own)
+            let sources = entries.indices.count { other in
+                rows(covering: range, in: other).allSatisfy { isReadable(other, $0) }
+            }
+            return sources < code.data
+        }
+        return (0..<code.data).flatMap { position in
+            storedRows(in: position).filter { isLost($0, in: position) }.map {
+                position * rows + $0
+            }
+        }
+    }
+
     // MARK: The stored form
 
     package func extent(for position: Int, in shard: ChunkID) -> Extent {
@@ -118,6 +137,10 @@ package struct StripeManifest: Hashable, Sendable {
         guard extent.block == Self.block, extent.start == 0,
             let bytes = try? BlockCodec.decode(extent)
         else { return nil }
+        self.init(bytes, of: layer, stripe, position: position)
+    }
+
+    package init?(_ bytes: [UInt8], of layer: ChunkID, _ stripe: Stripe, position: Int) {
         self.init(of: layer, stripe)
         var head = ByteWriter()
         head.put(Self.magic, Self.version, layer, id, code, UInt8(position), UInt16(rows))

@@ -48,12 +48,14 @@ package enum FrameKind: UInt16, Hashable, Sendable, CaseIterable {
     // 82 and 85 are retired.
     case volumeReceipt = 86
     case hostReport = 87
+    /// A leader of protocol 8 sends it, and a chunk server ignores it. 89 is retired.
     case auditRequest = 88
-    case auditReply = 89
     case logMark = 90
     case archiveWrite = 92
     case archiveQuery = 93
     case archiveReply = 94
+    case probeRequest = 98
+    case probeReply = 99
     case measures = 96
     case permitNotice = 104
     case partialReceipt = 105

@@ -10,8 +10,8 @@ package enum CellQuery: Hashable, Coded {
     case clients(after: SessionID)
     /// The status with one page of chunk servers, for cells whose status exceeds a frame.
     case status(after: ServerID?)
-    /// One page of the files that lack data after a metadata restore.
-    case restoreLosses(after: UInt64)
+    /// One page of the ranges that cannot be read. The first page has the cursor 0.
+    case losses(after: UInt64)
     case summary
     /// One page of the selected sets, in ascending order.
     case sets(SetSelection, after: SetID)
@@ -42,7 +42,7 @@ package enum CellQuery: Hashable, Coded {
         case .grayFaults: writer.write(20 as UInt8)
         case .clients(let last): writer.put(tag: 2, last)
         case .status(let last): writer.put(tag: 4, last)
-        case .restoreLosses(let cursor): writer.put(tag: 5, cursor)
+        case .losses(let cursor): writer.put(tag: 5, cursor)
         case .summary: writer.write(6 as UInt8)
         case .sets(let selection, let last): writer.put(tag: 7, selection, last)
         case .faults(let last): writer.put(tag: 8, last)
@@ -62,7 +62,7 @@ package enum CellQuery: Hashable, Coded {
         case 20: self = .grayFaults
         case 2: self = try .clients(after: reader.get())
         case 4: self = try .status(after: reader.get())
-        case 5: self = try .restoreLosses(after: reader.get())
+        case 5: self = try .losses(after: reader.get())
         case 6: self = .summary
         case 7: self = try .sets(reader.get(), after: reader.get())
         case 8: self = try .faults(after: reader.get())
@@ -87,7 +87,7 @@ package enum CellReply: Hashable, Coded {
     case grayFaults(GrayFaults)
     case clients([ClientDetail])
     indirect case status(CellStatus, isLast: Bool)
-    case restoreLosses(RestoreLosses)
+    case losses(LossPage)
     indirect case summary(SetSummary)
     /// `next` is the cursor of the next page, or nil on the last one. A page may be empty.
     case sets([SetStatus], next: SetID?)
@@ -119,7 +119,7 @@ package enum CellReply: Hashable, Coded {
         case .grayFaults(let faults): writer.put(tag: 20, faults)
         case .clients(let clients): writer.put(tag: 2, clients)
         case .status(let status, let isLast): writer.put(tag: 4, status, isLast)
-        case .restoreLosses(let losses): writer.put(tag: 5, losses)
+        case .losses(let losses): writer.put(tag: 5, losses)
         case .summary(let summary): writer.put(tag: 6, summary)
         case .sets(let sets, let next): writer.put(tag: 7, sets, next)
         case .archive(let status): writer.put(tag: 12, status)
@@ -141,7 +141,7 @@ package enum CellReply: Hashable, Coded {
         case 20: self = try .grayFaults(reader.get())
         case 2: self = try .clients(reader.get(atMost: Limits.clientPage))
         case 4: self = try .status(reader.get(), isLast: reader.get())
-        case 5: self = try .restoreLosses(reader.get())
+        case 5: self = try .losses(reader.get())
         case 6: self = try .summary(reader.get())
         case 7: self = try .sets(reader.get(atMost: Limits.mappedSets), next: reader.get())
         case 8: self = try .faults(reader.get(atMost: SetFault.page), next: reader.get())

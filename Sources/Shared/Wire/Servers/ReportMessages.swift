@@ -17,6 +17,8 @@ package struct SetReport: Hashable, Coded {
     package var hasRot: Bool
     /// Some records are entirely unknown there, because of damage or until it has caught up.
     package var lacksRecords: Bool
+    /// It has blocks that an operator has given up. A leader of protocol 8 is not told.
+    package var hasLostBlocks = false
     /// It is primary of `epoch`, has reconciled, and serves.
     package var isServing: Bool
     /// Stored bytes of live extents.
@@ -68,7 +70,7 @@ package struct SetReport: Hashable, Coded {
         silent.encode(into: &writer)
         writer.write(UInt32(slow.count))
         for member in slow { member.encode(into: &writer) }
-        writer.write(lacksRecords)
+        writer.write(UInt8(lacksRecords ? 1 : 0) | (hasLostBlocks ? 2 : 0))
     }
 
     package init(from reader: inout ByteReader) throws(DecodeError) {
@@ -87,7 +89,9 @@ package struct SetReport: Hashable, Coded {
         for _ in 0..<(try reader.readCount(bound: Limits.members + 1)) {
             slow.append(try SlowMember(from: &reader))
         }
-        lacksRecords = try reader.readBool()
+        let flags = try reader.read(UInt8.self)
+        guard flags < 4 else { throw .invalid(field: "flags of a replica", value: UInt64(flags)) }
+        (lacksRecords, hasLostBlocks) = (flags & 1 != 0, flags & 2 != 0)
     }
 }
 

@@ -54,7 +54,20 @@ package struct DeletionProgress: Hashable, Listed {
 }
 
 /// The reply to `VolumeQuery.storage`.
-package struct StorageReport: Hashable, Listed {
+package struct StorageReport: Hashable, Listed, Supplemented {
+    /// The fields that protocol 8 lacks.
+    package struct Supplement: Hashable, Listed {
+        /// For each host, the number of its rack, or 0. Empty if no rack is known.
+        package var racks: [UInt32]
+        /// The volumes for which replicas or shards have yet to move to better disks.
+        package var misplaced: [VolumeID]
+
+        package init(racks: [UInt32] = [], misplaced: [VolumeID] = []) {
+            (self.racks, self.misplaced) = (racks, misplaced)
+        }
+
+        package static let fields = Fields(Self.init, Field(\.racks), Field(\.misplaced))
+    }
     /// The cell has had a code.
     package var isEnabled: Bool
     /// For each host, the media of the disks that new data could use.
@@ -64,6 +77,7 @@ package struct StorageReport: Hashable, Listed {
     package var cellGoal: UInt8
     package var deletions: DeletionProgress
     package var volumes: [VolumeStorage]
+    package var supplement = Supplement()
 
     package init(
         isEnabled: Bool, hosts: [[Medium]], countsServers: Bool, cellGoal: UInt8,

@@ -19,13 +19,15 @@ package enum VolumeQuery: Hashable, Coded {
     /// A page of the first of these directories of a snapshot. In a walk, also the others and all
     /// descendants, as far as they fit. -> listings
     case listings([InodeID], after: UInt64, isWalk: Bool)
-    /// Whether the masters still need the stripe of this layer in its group. -> isInUse
+    /// Whether the masters still need this layer in its set, or its stripe in its group. -> isInUse
     case stripe(ChunkLayer)
     /// What a user may do with objects in snapshots. -> permissions
     case permissions([SnapshotObject], UserScope)
     /// One page of the chunks with hidden data in files of snapshots, in the order of the files.
     /// `from` is an index in the first file. -> hiddenChunks
     case hiddenChunks([InodeID], from: UInt32)
+    /// Asks for the verdicts on chunks of doubted sets, and has pending ones checked. -> verdicts
+    case verdicts([LayoutChunk])
 
     // The remaining queries require the cell key. A key that manages volumes may list volumes and
     // snapshots.
@@ -60,7 +62,7 @@ package enum VolumeQuery: Hashable, Coded {
     case sourceSettings(VolumeID)
     /// -> storage
     case storage([VolumeID])
-    /// One page of the files whose stripes cannot be decoded now, from an inode slot on. -> paths
+    /// Only commands of protocol 8 ask this. The reply is empty. -> paths
     case undecodable(from: UInt64)
 
     /// The most inodes in a query, and the most items in a page of a reply.
@@ -69,7 +71,7 @@ package enum VolumeQuery: Hashable, Coded {
     package var needsCellKey: Bool {
         switch self {
         case .snapshotDirectory, .space, .chain, .flushed, .deletedFiles, .spaceWait,
-            .listings, .stripe, .permissions, .hiddenChunks:
+            .listings, .stripe, .permissions, .hiddenChunks, .verdicts:
             false
         default: true
         }
@@ -98,6 +100,7 @@ package enum VolumeQuery: Hashable, Coded {
         case .stripe(let layer): writer.put(tag: 34, layer)
         case .storage(let volumes): writer.put(tag: 35, volumes)
         case .undecodable(let first): writer.put(tag: 36, first)
+        case .verdicts(let chunks): writer.put(tag: 43, chunks)
         case .permissions(let objects, let scope): writer.put(tag: 40, objects, scope)
         case .hiddenChunks(let files, let first): writer.put(tag: 41, files, first)
         case .parents(let snapshot, let inodes, let last):
@@ -135,6 +138,7 @@ package enum VolumeQuery: Hashable, Coded {
         case 41: self = try .hiddenChunks(reader.get(atMost: Self.page), from: reader.get())
         case 42:
             self = try .parents(reader.get(), reader.get(atMost: Self.page), after: reader.get())
+        case 43: self = try .verdicts(reader.get(atMost: Verdicts.limit))
         // Tags 5 to 7 are retired.
         case let tag: throw .invalid(field: "volume query", value: UInt64(tag))
         }
@@ -173,12 +177,16 @@ package enum VolumeReply: Hashable, Coded {
     case permissions([SnapshotPermission?])
     /// The versions are 0. More chunks may follow a full page.
     case hiddenChunks([ChunkID])
+    /// One for each chunk of the query.
+    case verdicts([ChunkVerdict])
 
     package func encode(into writer: inout ByteWriter) {
         switch self {
         case .sourceSettings(let bytes): writer.put(tag: 33, bytes)
         case .isInUse(let isInUse): writer.put(tag: 34, isInUse)
-        case .storage(let report): writer.put(tag: 35, report)
+        case .storage(let report) where report.supplement == .init(): writer.put(tag: 35, report)
+        case .storage(let report): writer.put(tag: 44, WithSupplement(report))
+        case .verdicts(let verdicts): writer.put(tag: 43, verdicts)
         case .paths(let paths, let next): writer.put(tag: 36, paths, next)
         case .permissions(let permissions): writer.put(tag: 40, permissions)
         case .hiddenChunks(let chunks): writer.put(tag: 41, chunks)
@@ -235,6 +243,8 @@ package enum VolumeReply: Hashable, Coded {
         case 36: self = try .paths(reader.get(), next: reader.get())
         case 40: self = try .permissions(reader.get())
         case 41: self = try .hiddenChunks(reader.get())
+        case 43: self = try .verdicts(reader.get())
+        case 44: self = try .storage(WithSupplement<StorageReport>(from: &reader).value)
         case let tag: throw .invalid(field: "volume reply", value: UInt64(tag))
         }
     }

@@ -303,32 +303,3 @@ extension ChunkServerCore {
         submit(draft, rewrite.set, for: .rewritten)
     }
 }
-
-// The audit after a metadata restore (decision 0014) reads only the index.
-extension ChunkServerCore {
-    mutating func answerAudit(_ frame: Frame, from master: Peer) {
-        do throws(DecodeError) {
-            let probes = try AuditRequest(frame).probes
-            var results: [ChunkPresence] = []
-            for probe in probes { results.append(presence(of: probe)) }
-            effects.append(.send(master, AuditReply(probes: probes, results: results).frame()))
-        } catch {
-            alarm("invalid audit request from \(master): \(error)")
-        }
-    }
-
-    private func presence(of probe: ChunkProbe) -> ChunkPresence {
-        guard let index = sets.index(of: probe.set), sets[index].isServing,
-            mayServeReads(index, from: .none)
-        else { return .unknown }
-        if store.isDropped(probe.chunk) { return .destroyed }
-        guard let cuts = store.truncationOffsets(of: probe.chunk, in: probe.lostTruncations) else {
-            return .absent
-        }
-        if store.contentEnd(of: probe.chunk, from: 0) >= probe.length { return .complete }
-        for cut in cuts where store.contentEnd(of: probe.chunk, from: cut) < probe.length {
-            return .destroyed
-        }
-        return .partial
-    }
-}

@@ -12,10 +12,22 @@ extension ChunkServerCore {
         if reporter.isDue(isBusy: isBusy, now: now) { sendReport() }
     }
 
+    /// A report may precede the connection, and then says nothing of lost blocks.
+    mutating func noteVersion(_ version: UInt16, of master: MasterID) {
+        reporter.noteVersion(version, of: master)
+        guard store.usage.lost > 0 else { return }
+        for index in sets.indices where store.usage(sets[index].replica.set).lost > 0 {
+            reporter.noteChange(index)
+        }
+    }
+
     /// A page of sets and the confirmations always fit one frame (S10).
     private mutating func sendReport() {
+        let tellsLosses = reporter.isTargetCurrent && store.usage.lost > 0
         let (number, page) = reporter.begin(now: now) { [sets, store, backlog] index in
-            sets[index].report(store, awaitsSpace: backlog.awaitsSpace(index))
+            var report = sets[index].report(store, awaitsSpace: backlog.awaitsSpace(index))
+            report.hasLostBlocks = tellsLosses && store.usage(report.set).lost > 0
+            return report
         }
         let confirmed = reporter.confirmations
         var report = ServerReport(

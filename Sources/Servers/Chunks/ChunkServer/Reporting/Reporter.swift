@@ -34,6 +34,15 @@ package struct Reporter: Sendable {
     private var lastNumber: UInt64 = 0
     /// The master that has the acknowledged sets, and the time of its last answer.
     private var leader: MasterID?
+    /// The masters that run the current release.
+    private var currentMasters: Set<MasterID> = []
+
+    var isTargetCurrent: Bool { currentMasters.contains(target) }
+
+    mutating func noteVersion(_ version: UInt16, of master: MasterID) {
+        currentMasters.remove(master)
+        if version >= Release.current.version { currentMasters.insert(master) }
+    }
     private var answeredAt = Instant.zero
     /// The masters that were sent a report since their last refusal. They may have asked for all
     /// sets in an answer that was lost.

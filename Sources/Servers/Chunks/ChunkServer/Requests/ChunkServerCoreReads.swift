@@ -130,6 +130,9 @@ extension ChunkServerCore {
         guard let number = request.backupFrom else {
             return refuse(asker, refusal(context, index) ?? .notServing, index)
         }
+        guard !sets[index].replica.mayBeDoubted(since: context.epoch) else {
+            return refuse(asker, .staleEpoch, index)
+        }
         guard mayServeReads(index, from: number) else {
             return refuse(asker, .notServing, index)
         }
@@ -221,6 +224,7 @@ extension ChunkServerCore {
         switch pending.take(tag) {
         case .read(let waiting): read = waiting
         case .archiveRead(let asker): return finish(asker, ArchiveReply(blocks))
+        case .probe(let probe, let master): return finishProbe(probe, blocks, of: master)
         case .digest(let work): return finishDigest(work, blocks)
         case .rewrite(let rewrite):
             let extent = blocks.first.flatMap { Self.whole(rewrite.request, $0) }

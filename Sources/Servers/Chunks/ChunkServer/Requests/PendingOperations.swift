@@ -4,6 +4,7 @@ import Base
 import DequeModule
 import LogStore
 import Replication
+import Wire
 
 /// The operation that continues when a replica or the disk has answered.
 enum Waiter: Sendable {
@@ -34,6 +35,8 @@ enum Waiter: Sendable {
     /// The commit of the leader's write to the metadata archive, and a read of that archive.
     case archiveWrite(MasterID, request: UInt64)
     case archiveRead(Asker)
+    /// The leader's probe waits for the manifest of a shard.
+    case probe(ChunkProbe, MasterID)
 }
 
 /// Waiters by tag. The replica or the store returns the tag with its result.

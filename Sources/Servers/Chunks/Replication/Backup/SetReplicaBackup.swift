@@ -283,6 +283,15 @@ extension SetReplica {
         return committed >= max(number, start.keepThrough)
     }
 
+    /// Whether a restore or an accepted loss may have followed an epoch. A reader that knows only
+    /// that epoch would not ask the leader for a verdict (L3).
+    package func mayBeDoubted(since epoch: Epoch) -> Bool {
+        guard let last = starts.last?.configuration.epoch, last > epoch else { return false }
+        let later = starts.reversed().prefix { $0.configuration.epoch > epoch }
+        return later.count == starts.count || later.contains(where: \.configuration.acceptsLoss)
+            || last.rawValue - epoch.rawValue >= Limits.loadedEpochs
+    }
+
     // MARK: time
 
     mutating func tick() {

@@ -44,7 +44,7 @@ extension MasterCore {
         case (.hostReport, .master(let master)): clocks.note(try HostReport(frame).wall, of: master)
         case (.linkProbe, .server(let server)), (.volumeReceipt, .server(let server)),
             (.partialReceipt, .server(let server)),
-            (.writeReply, .server(let server)), (.auditReply, .server(let server)),
+            (.writeReply, .server(let server)), (.probeReply, .server(let server)),
             (.keyListRequest, .server(let server)):
             try leader?.receive(frame, from: server, context)
         default: context.report("ignoring an unexpected \(frame.kind) frame from \(peer)")

@@ -28,7 +28,9 @@ struct Leader: Sendable {
     var volumes = VolumeScheduler()
     /// Monitors chunk servers, and places, repairs and balances replicas.
     var supervisor: Supervisor
-    @Indirect var audit = RestoreAudit()
+    /// Judges the chunks that a restore or a loss has put in doubt, and names all lost data.
+    @Indirect var inquiries = InquiryRunner()
+    @Indirect var losses = LossAccount()
     @Indirect private var archiver: Archiver
     private var transitions: TransitionWatch
     var rollback: RollbackWatch
@@ -50,7 +52,7 @@ struct Leader: Sendable {
         var wake = min(supervisor.wakeTime(context), requests.wakeTime, sharing.wakeTime)
         if requests.hasDeferredChanges { wake = min(wake, sharing.leases.inheritedUntil) }
         if !rollback.hasLostEntries { wake = min(wake, archiver.wakeTime ?? wake) }
-        return min(wake, volumes.wakeTime, audit.wakeTime ?? wake)
+        return min(wake, volumes.wakeTime, inquiries.wakeTime ?? wake, losses.wakeTime ?? wake)
     }
 
     /// All clients that wait for a reply.
@@ -67,7 +69,7 @@ struct Leader: Sendable {
         sharing.forget(connection, now: now)
     }
 
-    /// Handles a chunk server's reply to a probe, a volume notice, an archive write or an audit.
+    /// Handles a chunk server's reply to a probe, a volume notice or an archive write.
     mutating func receive(_ frame: Frame, from server: ServerID, _ context: MasterContext)
         throws(DecodeError)
     {
@@ -87,7 +89,12 @@ struct Leader: Sendable {
         case .keyListRequest: supervisor.receive(try KeyListRequest(frame), from: server)
         case .writeReply:
             archiver.receive(try WriteReply(frame), request: frame.request, now: context.now)
-        default: audit.receive(try AuditReply(frame))
+        default:
+            let (reply, disks) = (
+                try ProbeReply(frame), context.metadata.cluster.disks(of: server).map(\.id)
+            )
+            inquiries.prober.receive(reply, from: disks)
+            losses.prober.receive(reply, from: disks)
         }
     }
 
@@ -97,6 +104,7 @@ struct Leader: Sendable {
         switch (purpose, outcome) {
         case (.volumeStep, _): volumes.finishStep(context)
         case (.archive, _): archiver.resume(now: context.now)
+        case (.verdicts, _): inquiries.finishProposal(isApplied: outcome != nil)
         case (.schedule(let volume), let outcome?):
             volumes.finishSchedule(of: volume, outcome, &context)
         case (.coldBarrier(let volume), let outcome?):
@@ -188,6 +196,7 @@ struct Leader: Sendable {
         if archiver.isDue(now: context.now), !rollback.hasLostEntries {
             archiver.advance(supervisor.cluster, local, &context)
         }
+        followLosses(&context)
         if sharing.knowsLeases(now: context.now) { requests.releaseDeferredChanges() }
     }
 
@@ -202,12 +211,14 @@ struct Leader: Sendable {
         supervisor.sendOrders(
             masters: local.masters, secret: permits.secret, changesSets: !rollback.hasLostEntries,
             &context)
-        guard context.metadata.needsAudit else { return }
-        for (peer, frame) in audit.step(
-            context.metadata, versions: context.versions, now: context.now)
-        {
-            context.send(peer, frame)
+    }
+
+    /// Runs before the log entries of a turn, because an inquiry proposes verdicts.
+    @inline(never) private mutating func followLosses(_ context: inout MasterContext) {
+        if !context.metadata.doubts.inquiries.isEmpty || inquiries.wakeTime != nil {
+            inquiries.step(supervisor.cluster, &context)
         }
+        if losses.isDue(now: context.now) { losses.step(supervisor, &context) }
     }
 
     mutating func advanceBarriers(_ context: inout MasterContext) {

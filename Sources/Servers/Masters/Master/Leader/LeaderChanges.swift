@@ -165,6 +165,8 @@ extension Leader {
             let neighbour = below?.chunk.inode == file ? below?.set : nil
             let set = chooseSet(file, near: neighbour, session, &context)
             change = .volume(.overlay(file, index: index, set: set ?? SetID.none))
+        case .operate(let operation):
+            change = .operate(LossCheck.completing(operation, supervisor.cluster, context))
         case .volume(.beginEncoding(let layer, _)):
             change = .volume(
                 .beginEncoding(layer, group: supervisor.chooseGroup(for: layer, &context)))
@@ -210,8 +212,11 @@ extension Leader {
         supervisor.didApply(action, outcome, &context)
         if context.metadata.tree.hasVolumes {
             permits.ledger.didApply(action, &supervisor.cluster, context)
-            if context.metadata.needsAudit, case .client(_, _, _, .volume(let change)) = action {
-                audit.didApply(change, outcome, context.metadata)
+            if case .cloned(let files) = outcome { losses.noteClones(files) }
+            if case .client(_, _, _, .volume(.cloneContent)) = action,
+                case .opened(let file, _) = outcome
+            {
+                losses.noteClones([file.inode])
             }
         }
         guard let origin else { return }

@@ -286,9 +286,16 @@ extension Leader {
             return .sets(sets.compactMap { supervisor.cluster.servers.locate($0, context) })
         case .look(let files):
             return .outcome(.extended(revalidate(files: files, by: session, context)))
+        case .volume(.verdicts(let chunks)):
+            return .volume(.verdicts(inquiries.verdicts(on: chunks, context.metadata)))
         case .volume(let query):
             let key = context.metadata.keys.key(queued.address.key)
-            return try volumes.answer(query, by: session, key, &supervisor, context)
+            let reply = try volumes.answer(query, by: session, key, &supervisor, context)
+            guard case .volume(.storage(var report)) = reply,
+                context.isOutdated(queued.address.peer)
+            else { return reply }
+            report.supplement = StorageReport.Supplement()
+            return .volume(.storage(report))
         case .statistics:
             let statistics = supervisor.cluster.servers.statistics(context)
             return statistics.map { .statistics($0) } ?? .outcome(.retry)
@@ -325,6 +332,11 @@ extension Leader {
         guard !context.metadata.tree.isForeignOrphan(inode, for: queued.session) else {
             throw .stale
         }
+        if context.metadata.doubts.isActive, context.isOutdated(queued.address.peer),
+            try awaitsVerdicts(inode, context)
+        {
+            return .outcome(.retry)
+        }
         let count = UInt32(Limits.chunksPerAllocation)
         let layout = try context.metadata.tree.layout(inode, first: 0, count: count)
         let file = try context.metadata.tree.attributes(of: inode)
@@ -339,6 +351,17 @@ extension Leader {
         return .annotated(opened, notes)
     }
 
+    /// A client of the previous release asks for no verdicts, so it cannot open a file in doubt.
+    @inline(never) private func awaitsVerdicts(_ file: InodeID, _ context: MasterContext)
+        throws(FileError) -> Bool
+    {
+        let verdicts = context.metadata.tree.layers(of: file).map {
+            context.metadata.verdict(on: $0.place)
+        }
+        guard !verdicts.contains(.doubtful), !verdicts.contains(.lost) else { throw .io }
+        return verdicts.contains(.pending)
+    }
+
     /// Checks whether a client's view of its open files is still current (K2).
     private func revalidate(files: [FileEnd], by session: SessionID, _ context: MasterContext)
         -> [FileEndOutcome]
@@ -346,7 +369,7 @@ extension Leader {
         files.map { file in
             let outcome = context.metadata.tree.look(file)
             guard case .done(let attributes) = outcome else { return outcome }
-            if file.end > 0, audit.hasLostData(attributes) { return .failed(.io) }
+
             guard file.modified != .zero,
                 sharing.writes.isWritten(attributes, after: file.modified, notBy: session),
                 let layout = try? context.metadata.tree.layout(file.inode, first: 0, count: 0)

@@ -48,6 +48,8 @@ package struct CellReport {
             let known = (context.isOutdated(peer) ? Release.previous : .current).rules
             return .events(metadata.events.page(after: last).filter { known.has($0.kind.rule) })
         case .facts: return .facts(metadata.cellFacts)
+        case .cell(.losses(let cursor)) where context.isOutdated(peer):
+            return .cell(.losses(losses(after: cursor).withoutNewKinds))
         case .cell(let query): return .cell(answer(query))
         // `MasterCore` answers these itself.
         case .order, .checkpoint, .part: throw .invalid
@@ -71,8 +73,7 @@ package struct CellReport {
                     isExpired: wanted.isExpired))
         case .keyUse(let last): .keyUse(tenants.keyUse(after: last, count: KeyUse.page))
         case .status(let last): statusPage(after: last)
-        case .restoreLosses(let cursor):
-            .restoreLosses(leader.audit.losses(after: cursor, in: metadata))
+        case .losses(let cursor): .losses(losses(after: cursor))
         case .space: .space(volumes.spaceFacts(local.resources))
         case .storage:
             .storage(
@@ -85,6 +86,12 @@ package struct CellReport {
         case .sets(let selection, let last): cluster.selectedSets(selection, after: last)
         case .faults(let last): cluster.faults(after: last)
         }
+    }
+
+    private func losses(after cursor: UInt64) -> LossPage {
+        var page = leader.losses.page(after: cursor, leader.supervisor, context)
+        page.unchecked += UInt64(leader.inquiries.unchecked(metadata))
+        return page
     }
 
     // MARK: Status

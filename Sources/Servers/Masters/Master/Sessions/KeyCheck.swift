@@ -28,6 +28,11 @@ enum KeyCheck {
         _ request: inout ClientRequest, _ requests: inout RequestPipeline,
         _ context: inout MasterContext
     ) -> Bool {
+        // The key may have been revoked after the dump, which only the adoption finds out (A10).
+        guard !context.metadata.restore.awaitsOperator else {
+            context.reply(.retry, to: request.address)
+            return false
+        }
         guard let key = context.metadata.keys.key(request.address.key) else {
             if requests.queries.hasRoom(for: request.tenant) {
                 requests.queries.append(

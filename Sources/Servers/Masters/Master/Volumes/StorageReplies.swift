@@ -18,12 +18,9 @@ struct StorageReplies {
     /// Omits the volumes that a client key does not manage.
     func report(on volumes: [VolumeID], for key: ClientKey?) -> StorageReport {
         let hosts = context.metadata.hostsForNewCode
-        var media = hosts.map.diskCounts.map { _ in [Medium]() }
-        for disk in context.metadata.cluster.diskRecords {
-            if let host = hosts.map.host(of: disk.server) { media[host].append(disk.medium) }
-        }
+        let (media, racks) = context.metadata.equipment(of: hosts.map)
         let visible = volumes.filter { id in key.map { tree.isManaged(id, by: $0) } ?? true }
-        return StorageReport(
+        var report = StorageReport(
             isEnabled: tree.hasCodes, hosts: media,
             countsServers: hosts.areServers, cellGoal: UInt8(context.goal.members),
             deletions: deletions,
@@ -34,6 +31,17 @@ struct StorageReplies {
                     codedBytes: tree.codedBytes(in: volume.id),
                     obstacle: codingObstacle(in: volume.id) ?? replicaObstacle(in: volume.id))
             })
+        report.supplement = StorageReport.Supplement(
+            racks: racks.contains { $0 != 0 } ? racks : [], misplaced: visible.filter(isMisplaced))
+        return report
+    }
+
+    /// The leader does not know which volumes have data in a set, so this holds for all of a class.
+    private func isMisplaced(_ volume: VolumeID) -> Bool {
+        let options = tree.volumes.storage(of: volume)
+        let media = [tree.volumes.setClass(of: volume).medium, options.groupClass?.medium]
+        return media.contains { $0.map { supervisor.hasForeignData(for: $0, context) } ?? false }
+            || options.groupClass.map { supervisor.groups.isMoving($0, context) } ?? false
     }
 
     var facts: StorageFacts {

@@ -74,8 +74,7 @@ struct VolumeReport {
         let tree = metadata.tree
         switch query {
         case .chain(let file, let index): return .chain(try chain(of: file, index: index))
-        case .stripe(let layer):
-            return .isInUse(tree.holds(layer.stripe?.id ?? .none, of: layer.chunk, in: layer.set))
+        case .stripe(let layer): return .isInUse(tree.holds(layer))
         case .permissions(let objects, let scope):
             return .permissions(
                 objects.map { tree.permission(for: $0, in: scope, key: key, session: session) })

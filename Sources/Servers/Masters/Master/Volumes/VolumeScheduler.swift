@@ -44,12 +44,7 @@ struct VolumeScheduler: Sendable {
                 [cluster = supervisor.cluster] in cluster.isNearlyFull(context)
             }
             return .volume(.spaceWait(seconds: seconds))
-        case .undecodable(let first):
-            let page = context.metadata.tree.codedFiles(from: first) {
-                [groups = supervisor.groups] in
-                !groups.isReadable($0)
-            }
-            return .volume(.paths(page.paths, next: page.next))
+        case .undecodable: return .volume(.paths([], next: nil))
         default:
             return try VolumeReport(jobs, supervisor.cluster.servers, context, for: key)
                 .answer(query, by: session)

@@ -24,14 +24,18 @@ extension LayerJobs {
         if let job = supervisor.groups.takeRebuild(failed: declined, context) {
             return .jobs([job], isSweeping: true)
         }
-        guard !context.metadata.archive.pausesMerges(at: context.metadata.time) else {
+        // Until the upgrade, no inquiry keeps a worker from taking a lost layer for holes (L1).
+        guard !context.metadata.archive.pausesMerges(at: context.metadata.time),
+            context.isUpgraded || !context.metadata.hasHadLosses
+        else {
             return .jobs([], isSweeping: false)
         }
         let (cluster, groups) = (supervisor.cluster, supervisor.groups)
         var random = context.random
         let found = take(inspector, now: context.now) {
             context.metadata.tree.stripes[$0] == nil
-                ? cluster.configuration(ofServing: $0) != nil : groups.isReadable($0)
+                ? cluster.configuration(ofServing: $0) != nil
+                    && !context.metadata.doubts.inquiries.contains($0) : groups.isReadable($0)
         } hasRoom: { target in
             switch target {
             case .groups(let kind, let length):
@@ -45,7 +49,7 @@ extension LayerJobs {
 
 extension ChainInspector {
     @inline(never) fileprivate init(_ context: MasterContext) {
-        self.init(context.metadata.tree, cellGoal: context.goal) {
+        self.init(context.metadata.tree, cellGoal: context.goal, rules: context.metadata.rules) {
             [cluster = context.metadata.cluster] in cluster.setClass(of: $0)
         }
     }

@@ -85,7 +85,7 @@ package struct FailureDomains: Sendable {
     }
 
     /// A member that shares its server, host or rack with another, and a disk that would not.
-    func misplaced(_ members: [DiskID]) -> (disk: DiskID, better: DiskID)? {
+    package func misplaced(_ members: [DiskID]) -> (disk: DiskID, better: DiskID)? {
         let homes = members.compactMap { places[$0] }
         for level in Self.levels {
             for index in homes.indices.reversed()

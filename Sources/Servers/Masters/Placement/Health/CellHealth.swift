@@ -101,9 +101,8 @@ package struct HealthFacts: Sendable {
     package var unknown: [SetID]
     /// Disks that refuse new data now.
     package var refusing: [DiskID] = []
-    /// Blocks that no member that is up can give, and disks that should have them.
-    package var lostBlocks = 0
-    package var lostOn: [DiskID] = []
+    /// The files with a lost or a doubtful range.
+    package var lostFiles = 0
     /// Masters whose disk has little space left.
     package var shortMasters: [MasterID] = []
     /// The leader began a moment ago, and has not heard of everybody yet.
@@ -309,8 +308,26 @@ package enum CellHealth {
                         || facts.goal.acceptsWrites(with: usable.count + back)))
         } else if facts.goal.isShort(units) {
             found.append(HealthFinding(code: .tooFewPlaces, count: UInt64(units)))
+        } else {
+            found += sharedHosts(of: Set(usable.map(\.server)).union(facts.resting.keys), facts)
         }
         return found
+    }
+
+    /// Finds enough servers on too few hosts. A cell on one machine is meant to be so.
+    private static func sharedHosts(of usable: Set<ServerID>, _ facts: HealthFacts)
+        -> [HealthFinding]
+    {
+        let servers = facts.view.servers.filter { usable.contains($0.id) }
+        let hosts = Dictionary(grouping: servers, by: \.host)
+        guard hosts.count > 1, facts.goal.isShort(hosts.count) else { return [] }
+        let sharing = servers.filter { server in
+            hosts[server.host]?.contains { $0.id.unit != server.id.unit } == true
+        }
+        return [
+            HealthFinding(
+                code: .tooFewPlaces, servers: sharing.map(\.id), count: UInt64(hosts.count))
+        ]
     }
 
     private static func sets(_ facts: HealthFacts) -> [HealthFinding] {
@@ -361,12 +378,8 @@ package enum CellHealth {
             ]
         }
         let lost =
-            facts.lostBlocks == 0
-            ? []
-            : [
-                HealthFinding(
-                    code: .dataLost, disks: facts.lostOn.sorted(), count: UInt64(facts.lostBlocks))
-            ]
+            facts.lostFiles == 0
+            ? [] : [HealthFinding(code: .dataLost, count: UInt64(facts.lostFiles))]
         return lost + finding(.damagedRecords, \.damaged) + finding(.copiesDisputed, \.disputed)
             + finding(.diskWorn, \.everDamaged, from: Limits.wornRecords)
     }

@@ -172,6 +172,15 @@ package enum PlacementPolicy {
             >= min(separation(of: source, from: stay, in: view), .otherHost)
     }
 
+    /// Whether `target` is further from the other members than `source`.
+    package static func separates(
+        _ target: DiskID, replacing source: DiskID, in members: [DiskID], _ view: ClusterView
+    ) -> Bool {
+        let stay = members.filter { $0 != source }
+        return separation(of: target, from: stay, in: view)
+            > separation(of: source, from: stay, in: view)
+    }
+
     private static func separation(
         of disk: DiskID, from members: [DiskID], in view: ClusterView
     ) -> Separation {

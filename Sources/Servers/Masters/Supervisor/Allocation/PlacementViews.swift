@@ -19,6 +19,8 @@ struct PlacementViews: Sendable {
     private var recentCopysets = RecentCopysets()
     /// Empty in a cell without codes.
     private(set) var hosts = HostMap([], countsServers: false)
+    /// The rack of each host, for the classes whose stripes can survive the loss of a rack (E19).
+    private var racks: [GroupClass: [UInt32]] = [:]
     private var areHostsCurrent = false
 
     subscript(setClass: SetClass) -> ClusterView? { setClass == .cell ? cell : volumes[setClass] }
@@ -53,6 +55,17 @@ struct PlacementViews: Sendable {
         }
     }
 
+    func columnSearch(for kind: GroupClass) -> ColumnSearch {
+        ColumnSearch(kind, in: cell, hosts: hosts, racks: racks[kind] ?? [])
+    }
+
+    private mutating func updateHosts(_ view: ClusterView, _ state: MasterState) {
+        (hosts, racks, areHostsCurrent) = (state.hosts(), [:], true)
+        for kind in state.tree.volumes.groupClasses {
+            racks[kind] = ColumnSearch.racks(for: kind, in: view, hosts: hosts)
+        }
+    }
+
     /// Must follow each change of the servers, and each new code.
     mutating func forgetHosts() { areHostsCurrent = false }
     mutating func update(links: LinkMap) { cell.links = links }
@@ -78,9 +91,7 @@ struct PlacementViews: Sendable {
         var view = ClusterView(servers: servers, disks: disks, sets: [])
         (view.links, view.setSize) = (links, context.options.setSize)
         view.separatesMedia = map.separatesMedia
-        if !areHostsCurrent, context.metadata.tree.hasCodes {
-            (hosts, areHostsCurrent) = (context.metadata.hosts(), true)
-        }
+        if !areHostsCurrent, context.metadata.tree.hasCodes { updateHosts(view, context.metadata) }
         prepared = view.adapted(to: context.goal, context)
     }
 

@@ -236,7 +236,7 @@ struct SetAllocator: Sendable {
             context.work.sets += 1
             guard let state = sets[id], state.record.isFull, state.isHalfEmpty(context),
                 state.configuration.members.contains(disk),
-                context.metadata.cluster.loss(of: id) == nil
+                !context.metadata.cluster.hasLoss(id)
             else {
                 reusable.note(id, on: [disk], isReusable: false)
                 continue

@@ -96,7 +96,7 @@ package struct MasterContext: Sendable {
         versions[peer] == Release.previous.version
     }
 
-    @inline(__always) func disk(_ id: DiskID) -> DiskRecord? { metadata.cluster.disk(id) }
+    @inline(__always) package func disk(_ id: DiskID) -> DiskRecord? { metadata.cluster.disk(id) }
 
     /// Whether the disk is paused because it is slow or its server flaps (C21).
     func isGray(_ disk: DiskID) -> Bool { faults.isPaused(disk, now: now) }

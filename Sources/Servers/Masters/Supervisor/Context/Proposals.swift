@@ -12,7 +12,7 @@ package enum Purpose: Hashable, Sendable {
     case schedule(VolumeID)
     case coldBarrier(VolumeID)
     case createSet, createGroup, confirm, operate, seed, skipRestore, absentDisks
-    case tick, checkpoint, fence, event, volumeStep, archive, exemption, eviction, date
+    case tick, checkpoint, fence, event, volumeStep, archive, exemption, eviction, date, verdicts
 }
 
 package struct Proposals: Sendable {

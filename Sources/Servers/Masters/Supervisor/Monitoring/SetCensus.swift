@@ -18,6 +18,9 @@ struct SetCensus: Sendable {
     private(set) var flagged = SetIndex()
     /// The sets with data and a foreign member.
     private(set) var foreign = SetIndex()
+    /// The sets in which every reporting member has damaged or lost blocks, and the columns with
+    /// lost blocks.
+    private(set) var marred = SetIndex()
     private var domains = FailureDomains(ClusterView(servers: [], disks: [], sets: []))
     private var nextRefresh = Instant.zero
     /// Whether two members of any set have been seen in the same failure domain.
@@ -40,6 +43,8 @@ struct SetCensus: Sendable {
         let spread = state.isWaiting ? .separate : domains.spread(of: members)
         if spread != .separate { hasSeenSharing = true }
         flagged.include(state.id, if: !state.isWaiting && (spread == .avoidable || !isSound))
+        let isMarred = state.isMarred(context)
+        if isMarred || !marred.isEmpty { marred.include(state.id, if: isMarred) }
         if state.record.medium != nil || !foreign.isEmpty {
             let isForeign = !state.foreignMembers(context).isEmpty
             foreign.include(state.id, if: isForeign && state.storedBytes(context) > 0)
@@ -50,6 +55,14 @@ struct SetCensus: Sendable {
         totals.remove(set)
         flagged.remove(set)
         foreign.remove(set)
+        marred.remove(set)
+    }
+
+    /// A member that shares a server, a host or a rack with another one, although it need not.
+    func misplacedMember(of state: SetState) -> DiskID? {
+        guard hasSeenSharing, !state.isWaiting, !state.configuration.isLost else { return nil }
+        let members = state.configuration.members
+        return domains.spread(of: members) == .avoidable ? domains.misplaced(members)?.disk : nil
     }
 
     /// Counts any set. Returns whether it is sound.
@@ -88,6 +101,13 @@ extension SetState {
     fileprivate var isPlain: Bool {
         !isWaiting && !isFrozen && !hasActivity && !condition.isDamaged
             && replicas.count == record.configuration.members.count && !hasDetail
+    }
+
+    fileprivate func isMarred(_ context: MasterContext) -> Bool {
+        guard replicas.contains(where: { $0.hasRot || $0.hasLostBlocks }) else { return false }
+        let reports = configuration.members.compactMap { report(from: $0, context) }
+        return !reports.isEmpty
+            && reports.allSatisfy { $0.hasLostBlocks || $0.hasRot && !record.isColumn }
     }
 
     func status(_ context: MasterContext) -> SetStatus {

@@ -4,8 +4,8 @@
 //
 //   task     condition of the set
 //   repair   it has fewer members than its goal
-//   drain    a member is on a draining server, is foreign, or is its only one and out of a
-//            client's reach
+//   drain    a member is on a draining server, is foreign or misplaced, or is its only one and
+//            out of a client's reach
 //   move     the running rebalance plan lists it
 //
 // Invariants:
@@ -49,7 +49,7 @@ struct Repairer: Sendable {
     // MARK: Reviews
 
     /// Determines the set's task, and observes the progress of its backfill. `foreign` is a member
-    /// that can move to the set's medium.
+    /// that can move to the set's medium, or away from another member.
     mutating func assignTask(
         to state: SetState, foreign: DiskID?, _ sets: inout SetTable, _ context: inout MasterContext
     )

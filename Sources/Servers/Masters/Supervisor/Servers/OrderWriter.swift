@@ -125,6 +125,7 @@ struct OrderWriter {
         return unadopted.lazy.compactMap { set in
             var view = cluster.servers.locate(set, context)
             view?.number = context.metadata.requiredNumber(of: set)
+            view?.isDoubted = false
             return view
         }
         .prefix(fitting: ServerOrders.bytesPerList)

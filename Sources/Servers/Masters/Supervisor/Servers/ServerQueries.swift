@@ -71,12 +71,19 @@ extension ServerMonitor {
 
     /// The members of a set with their addresses and liveness.
     package func locate(_ set: SetID, _ context: MasterContext) -> SetView? {
-        context.metadata.cluster.setView(set) { isUp($0, now: context.now) }
+        var view = context.metadata.cluster.setView(set) { isUp($0, now: context.now) }
+        view?.isDoubted = context.metadata.doubts.isDoubted(set)
+        return view
     }
 
     /// Adds the locations of its sets to a file's layout.
     package func locate(_ layout: Layout, _ context: MasterContext) -> Layout {
-        context.metadata.cluster.resolve(layout) { isUp($0, now: context.now) }
+        var located = context.metadata.cluster.resolve(layout) { isUp($0, now: context.now) }
+        for index in located.sets.indices {
+            let set = located.sets[index].configuration.set
+            located.sets[index].isDoubted = context.metadata.doubts.isDoubted(set)
+        }
+        return located
     }
 
     /// The name of a server for operators. It includes the identifier if the name is ambiguous.

@@ -8,6 +8,7 @@
 //  2. The new members were members of that highest epoch, so they have all acknowledged data (C5).
 
 import Base
+import FileTree
 import MasterState
 import Wire
 
@@ -76,6 +77,13 @@ enum SetAdoption {
         let chosen = isNew ? present.first : Reconfiguration.choosePrimary(sound, old: old.primary)
         guard let primary = chosen ?? (state.record.isColumn ? present.first : nil) else {
             throw Obstacle(reason: .noSoundCopy)
+        }
+        // The inquiry precedes the adoption, which waives the missing records (L1).
+        let last = sound.first { $0.disk == primary }?.prepared ?? .none
+        if !isNew, !state.record.isColumn, last < context.metadata.requiredNumber(of: state.id),
+            context.metadata.doubts.inquiries[state.id]?.intactThrough.map({ $0 > last }) ?? true
+        {
+            return .operate(.doubtSet(state.id, intactThrough: last))
         }
         if present != members, !old.acceptsWrites(with: present.count) { present = [primary] }
         var next = old

@@ -21,12 +21,13 @@ struct Replica: Equatable, Sendable {
     private let chunks: UInt32
     let hasRot: Bool
     let isServing: Bool
+    let hasLostBlocks: Bool
     private let lacksRecords: Bool
 
     /// Stores a report. If its member list equals `members`, the two arrays share their memory.
     init(_ report: SetReport, incarnation: Incarnation, sharing members: [DiskID] = []) {
         (disk, epoch, prepared) = (report.disk, report.epoch, report.prepared)
-        (stored, chunks) = (report.stored, report.chunks)
+        (stored, chunks, hasLostBlocks) = (report.stored, report.chunks, report.hasLostBlocks)
         (hasRot, isServing, lacksRecords) = (report.hasRot, report.isServing, report.lacksRecords)
         self.incarnation = incarnation
         self.members = report.members == members ? members : report.members
@@ -42,6 +43,7 @@ struct Replica: Equatable, Sendable {
             set: set, disk: disk, epoch: epoch, members: members, prepared: prepared,
             hasRot: hasRot, isServing: isServing, stored: stored, chunks: chunks,
             lacksRecords: lacksRecords)
+        report.hasLostBlocks = hasLostBlocks
         if case .primary(let learner, let silent, let slow) = detail {
             (report.learner, report.silent, report.slow) = (learner, silent, slow)
         }

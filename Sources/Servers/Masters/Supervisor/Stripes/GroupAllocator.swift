@@ -182,7 +182,7 @@ struct GroupAllocator: Sendable {
             Self.isEligible(disk, for: kind, cluster, context)
         }
         let (view, code) = (cluster.views.cell, kind.code)
-        let search = ColumnSearch(kind, in: view, hosts: cluster.views.hosts)
+        let search = cluster.views.columnSearch(for: kind)
         guard
             let fresh = search.group(
                 including: first, random: &random, isAllowed: isAllowed, isPreferred: isPreferred)

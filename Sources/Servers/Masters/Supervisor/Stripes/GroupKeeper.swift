@@ -4,8 +4,9 @@
 //   a column is damaged, or is given up                           replaces that column
 //   a column has not served or has lacked shards for the repair   the same, outside maintenance
 //   delay
+//   a column has had surplus shards for 10 s                      the same
 //   the disk of a running rebuild is full                         the same
-//   a host has two more of its columns than one with room         the same, for one column
+//   another host with room would be less crowded (E19)            the same, for one column
 //   it is unused, and replaced, faulty or of no volume's class    ends the group
 //
 // Invariant: a group is reviewed after each review of one of its columns, and is polled while it
@@ -24,8 +25,11 @@ package struct GroupKeeper: Sendable {
         /// The stored bytes of the missing shards; nil if no stripe lacks a shard.
         var missingBytes: UInt64?
         var lacksShardsSince: Instant?
+        var surplusSince: Instant?
         /// A column that a less crowded host could take.
         var crowded: SetID?
+        /// Its stripes are on their way to better disks, or should be.
+        var isMoving = false
     }
     private static let reviewsPerTurn = 128
     /// The most disks that the searches of one turn examine.
@@ -42,6 +46,7 @@ package struct GroupKeeper: Sendable {
     private var degraded = [SetIndex](
         repeating: SetIndex(), count: ErasureCode.parityShards.count + 2)
     private var crowded = SetIndex()
+    private var moving = SetIndex()
     package private(set) var missingBytes: UInt64 = 0
     /// The groups with a pending command, and the disks that it reserves.
     private var pending: [SetID: [DiskID]] = [:]
@@ -127,14 +132,16 @@ package struct GroupKeeper: Sendable {
         if state.columns.contains(where: \.lacksShards) {
             fault.lacksShardsSince = faults[group.key]?.lacksShardsSince ?? now
         }
+        if state.columns.contains(where: \.hasSurplus) {
+            fault.surplusSince = faults[group.key]?.surplusSince ?? now
+        }
         let missing = state.columns.count { !state.isSound($0) }
         if group.stripes > 0, missing > 0 {
             fault.missingBytes = state.bytesPerColumn * UInt64(missing)
         }
         followRebuild(of: state, cluster, context)
         let bad = state.columns.indices.filter {
-            isBad(
-                state.columns[$0], lacksSince: fault.lacksShardsSince, in: group, cluster, context)
+            isBad(state.columns[$0], fault, in: group, cluster, context)
         }
         let isUnused = context.metadata.tree.stripes.isUnused(group)
         let isObsolete =
@@ -148,8 +155,11 @@ package struct GroupKeeper: Sendable {
         } else if state.isServing, group.takesStripes {
             fault.crowded = spread(state, cluster, &context)
         }
+        fault.isMoving =
+            group.stripes > 0 && state.isServing && (fault.crowded != nil || !group.takesStripes)
         let isInOrder =
-            state.isServing && fault.lacksShardsSince == nil && group.takesStripes && bad.isEmpty
+            state.isServing && fault.lacksShardsSince == nil && fault.surplusSince == nil
+            && group.takesStripes && bad.isEmpty
             && fault.crowded == nil && !isObsolete
         record(isInOrder ? nil : fault, of: group.key)
     }
@@ -179,17 +189,22 @@ package struct GroupKeeper: Sendable {
         faults[group] = fault
         watched.include(group, if: fault != nil)
         crowded.include(group, if: fault?.crowded != nil)
+        moving.include(group, if: fault?.isMoving == true)
     }
 
     // MARK: Replacements
 
     private func isBad(
-        _ column: GroupState.Column, lacksSince: Instant?, in group: StripeGroup,
+        _ column: GroupState.Column, _ fault: Fault, in group: StripeGroup,
         _ cluster: LiveCluster, _ context: MasterContext
     ) -> Bool {
         guard !context.metadata.restore.isHeld(column.set) else { return false }
         if column.isBroken { return true }
-        if column.lacksShards, let lacksSince {
+        if column.hasSurplus, let since = fault.surplusSince, context.now - since >= Self.reportLag
+        {
+            return true
+        }
+        if column.lacksShards, let lacksSince = fault.lacksShardsSince {
             return context.now - lacksSince >= max(context.repairDelay, Self.reportLag)
         }
         if let since = column.idleSince {
@@ -243,31 +258,34 @@ package struct GroupKeeper: Sendable {
             }, isPreferred: rebuilds.isFree)
     }
 
-    /// Moves a column off the most crowded host, so that a cell that grows gains tolerance. Returns
+    /// Moves a column off a crowded host or rack, so that a cell that grows gains tolerance. Returns
     /// the column if a better place exists.
     private mutating func spread(
         _ state: GroupState, _ cluster: LiveCluster, _ context: inout MasterContext
     ) -> SetID? {
         let (search, disks) = (cluster.columnSearch(for: state.group), state.disks)
-        let most = search.crowding(of: disks)
-        guard most > 1,
-            let position = disks.firstIndex(where: {
-                search.neighbours(of: $0, among: disks) == most
-            })
-        else { return nil }
-        let column = state.group.columns[position]
-        let others = context.metadata.disks(of: state.group.columns, except: column)
-        guard search.hasEmptierHost(than: most - 1, beside: others) else {
-            return most > state.group.code.parity ? column : nil
+        func others(than position: Int) -> [DiskID] { disks.filter { $0 != disks[position] } }
+        let crowding = disks.indices.map {
+            search.crowding(of: disks[$0], beside: others(than: $0))
         }
+        let worstFirst = disks.indices.filter { crowding[$0] > .none }.sorted {
+            (crowding[$1], $0) < (crowding[$0], $1)
+        }
+        // A host with too many columns is a fault even if no other place exists (E8).
+        let excess = worstFirst.first { !search.admits(disks[$0], beside: others(than: $0)) }
+        let movable = worstFirst.first {
+            search.hasBetterHost(than: crowding[$0], beside: others(than: $0))
+        }
+        guard let position = excess ?? movable else { return nil }
+        let (column, others) = (state.group.columns[position], others(than: position))
+        guard movable != nil else { return column }
         guard admitSearch(for: state.group) else { return faults[state.group.key]?.crowded }
         let medium = state.group.groupClass.medium
         let better = target(beside: others, for: state, cluster, &context) {
-            search.neighbours(of: $0.id, among: others) < most - 1
-                && $0.usedPercent < Limits.nearlyFullPercent
-                && ($0.has(medium) || most > state.group.code.parity)
+            search.crowding(of: $0.id, beside: others) < crowding[position]
+                && $0.usedPercent < Limits.nearlyFullPercent && ($0.has(medium) || excess != nil)
         }
-        guard let better else { return most > state.group.code.parity ? column : nil }
+        guard let better else { return excess == nil ? nil : column }
         let isSettled =
             context.metadata.tree.stripes.groups(replacedBy: state.group.key).allSatisfy {
                 $0.stripes == 0
@@ -327,6 +345,14 @@ package struct GroupKeeper: Sendable {
 
     /// Whether the stripes of a group could be decoded at its last review.
     package func isReadable(_ group: SetID) -> Bool { !degraded[0].contains(group) }
+
+    /// The groups whose stripes could not be decoded at their last review.
+    var undecodable: [SetID] { Array(degraded[0]) }
+
+    /// Whether stripes of this class have yet to move to better disks.
+    package func isMoving(_ kind: GroupClass, _ context: MasterContext) -> Bool {
+        moving.contains { context.metadata.tree.stripes[$0]?.groupClass == kind }
+    }
 
     package func facts(_ cluster: LiveCluster, _ context: MasterContext) -> StorageFacts {
         let stripes = context.metadata.tree.stripes

@@ -16,6 +16,8 @@ struct GroupState {
         var isReadable = false
         /// It reports fewer chunks than it must have shards.
         var lacksShards = false
+        /// It reports more chunks than the log knows of, because it has missed deletions.
+        var hasSurplus = false
         /// No waiting will bring it back.
         var isBroken = false
         var isGivenUp = false
@@ -31,8 +33,16 @@ struct GroupState {
 
     init(_ group: StripeGroup, _ sets: SetTable, _ context: MasterContext) {
         self.group = group
-        columns = group.columns.compactMap { id in
-            sets.state(of: id, context).map { Column($0, context) }
+        let failed = group.columns.map {
+            context.metadata.doubts.failedChunks(in: $0).map(\.stripe)
+        }
+        let counts = Dictionary(failed.joined().map { ($0, 1) }, uniquingKeysWith: +)
+        columns = zip(group.columns, failed).compactMap { id, stripes in
+            // No new column brings back a stripe that has lost too many shards.
+            let lost = stripes.count { counts[$0, default: 0] > group.code.parity }
+            return sets.state(of: id, context).map {
+                Column($0, failed: stripes.count, hopeless: lost, context)
+            }
         }
     }
 
@@ -61,22 +71,33 @@ struct GroupState {
 }
 
 extension GroupState.Column {
-    fileprivate init(_ state: SetState, _ context: MasterContext) {
+    /// `failed` counts the shards that an inquiry has not found, including the `hopeless` ones.
+    fileprivate init(_ state: SetState, failed: Int, hopeless: Int, _ context: MasterContext) {
         self.init(set: state.id, disk: state.configuration.primary)
         let report = state.primaryReport(context)
         (stored, chunks) = (report?.stored ?? 0, report?.chunks ?? 0)
-        isBroken = state.condition.isDamaged || context.metadata.cluster.loss(of: set) != nil
+        isBroken =
+            state.condition.isDamaged || context.metadata.cluster.hasLoss(set)
+            || failed > hopeless
         isGivenUp = state.configuration.isLost
         isServing = state.isServing && !isBroken
         idleSince = isServing ? nil : context.faults.downSince(disk) ?? state.idleSince
-        let shards = context.metadata.tree.stripes.groups(listing: set).reduce(0) {
-            $0 + $1.stripes
-        }
+        let stripes = context.metadata.tree.stripes
+        let groups = stripes.groups(listing: set)
+        let shards = groups.reduce(0) { $0 + $1.stripes }
         let isChanging = context.now - (idleSince ?? context.now) < Limits.leaseWait * 2
         isReadable =
             isServing
             || isChanging && !isBroken && !state.isFrozen && state.condition.isUp && report != nil
-        lacksShards = isReadable && chunks < shards
+        lacksShards = isReadable && chunks + UInt32(hopeless) < shards
+        // A column counts a rebuilt shard only once its stripe has moved. After a restore, the
+        // surplus is newer data (A6).
+        let counted = context.metadata.cluster.set(set)?.chunks ?? 0
+        hasSurplus =
+            isServing && chunks > counted && stripes.settings?.keepsGroups == false
+            && groups.allSatisfy {
+                stripes.groups(replacedBy: $0.key).allSatisfy { $0.stripes == 0 }
+            }
     }
 }
 
@@ -87,7 +108,7 @@ extension ClusterView.Disk {
 
 extension LiveCluster {
     func columnSearch(for group: StripeGroup) -> ColumnSearch {
-        ColumnSearch(group.groupClass, in: views.cell, hosts: views.hosts)
+        views.columnSearch(for: group.groupClass)
     }
 
     /// Whether the disk can take new shards now.

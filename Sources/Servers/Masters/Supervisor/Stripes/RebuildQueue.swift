@@ -64,7 +64,7 @@ struct RebuildQueue: Sendable {
         let (id, stripes, now) = (state.group.key, context.metadata.tree.stripes, context.now)
         let inputs =
             state.columns.filter(\.isServing).map(\.set) + targets.map(\.set)
-            + state.group.columns.filter { context.metadata.cluster.loss(of: $0) != nil }
+            + state.group.columns.filter(context.metadata.cluster.hasLoss)
         var rebuild = take(id) ?? Rebuild(inputs: inputs, targets: [])
         if exchange(&rebuild.inputs, with: inputs) != inputs {
             (rebuild.failedPasses, rebuild.nextPass) = (0, .zero)

@@ -110,11 +110,13 @@ package struct StoreUsage: Hashable, Sendable {
     /// Content bytes of live extents.
     package var logical: UInt64 = 0
     package var chunks: UInt32 = 0
+    /// The extents that an operator has given up.
+    package var lost: UInt32 = 0
 
     static func + (left: StoreUsage, right: StoreUsage) -> StoreUsage {
         StoreUsage(
             stored: left.stored + right.stored, logical: left.logical + right.logical,
-            chunks: left.chunks + right.chunks)
+            chunks: left.chunks + right.chunks, lost: left.lost + right.lost)
     }
 
     /// Updates a total after one of its terms has changed.
@@ -122,6 +124,7 @@ package struct StoreUsage: Hashable, Sendable {
         stored = stored - old.stored + new.stored
         logical = logical - old.logical + new.logical
         chunks = chunks - old.chunks + new.chunks
+        lost = lost - old.lost + new.lost
     }
 }
 

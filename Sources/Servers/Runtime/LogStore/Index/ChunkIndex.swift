@@ -160,10 +160,12 @@ extension StoreUsage {
         book.add(entry.place)
         stored += UInt64(entry.stored)
         logical += UInt64(entry.visible)
+        if entry.isLost { lost += 1 }
     }
     mutating func forget(_ entry: ExtentEntry, _ book: inout SegmentBook) {
         book.remove(entry.place)
         stored -= UInt64(entry.stored)
         logical -= UInt64(entry.visible)
+        if entry.isLost { lost -= 1 }
     }
 }

@@ -98,6 +98,35 @@ extension DiskStore {
     package func truncationOffsets(of chunk: ChunkID, in numbers: Range<UInt32>) -> [UInt32]? {
         chunks[chunk]?.trims.filter { numbers.contains($0.truncation) }.map(\.from)
     }
+    /// The end of a chunk's content, and the oldest record that has some of it.
+    package func span(of chunk: ChunkID) -> (end: Int, firstRecord: RecordNumber)? {
+        var found: (end: Int, firstRecord: RecordNumber)?
+        chunks[chunk]?.visit { entry in
+            found = (
+                max(found?.end ?? 0, entry.position + Int(entry.visible)),
+                min(found?.firstRecord ?? entry.number, entry.number)
+            )
+        }
+        return found
+    }
+
+    /// The blocks that a chunk has, and those whose read would fail here.
+    package func blocks(of chunk: ChunkID, in set: SetID) -> (
+        stored: BlockSet, unreadable: BlockSet
+    ) {
+        var (stored, unreadable, scarred) = (BlockSet(), BlockSet(), BlockSet())
+        let (state, rotten) = (chunks[chunk], Set(ledger(set)?.rotten ?? []))
+        state?.visit { entry in
+            stored.insert(entry.block)
+            if entry.isLost { scarred.insert(entry.block) }
+            if rotten.contains(entry.number) { unreadable.insert(entry.block) }
+        }
+        for block in scarred.blocks where state?.entries(block).map(\.layer).showLoss == true {
+            unreadable.insert(UInt16(block))
+        }
+        return (stored, lacksRecords(set) ? .all : unreadable)
+    }
+
     /// Stored bytes of blocks of a chunk.
     package func storedBytes(_ chunk: ChunkID, _ blocks: Range<Int>) -> Int {
         guard let state = chunks[chunk] else { return 0 }
