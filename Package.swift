@@ -231,6 +231,7 @@ let folders: [[Target]] = [
             "LogStore", "Wire", "Transport", "Node", "Master", "ChunkServer", "ClientSessions",
             "ClientData", "Client", "ClientKernel", "ClientAdmin", "LayerWorker", "MartletKit",
             "Supervisor", "VolumeTools", "DiskModel", "S3Protocol", "S3Gateway", "Blocks",
+            "MartletAdmin",
             settings: withoutDebugInfo),
         tests("SimulationTests", "Base", "LogStore", "DiskModel", "Simulation"),
         module(

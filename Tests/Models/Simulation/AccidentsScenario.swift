@@ -16,6 +16,7 @@ import Base
 import Client
 import ClientAdmin
 import FileTree
+import MartletAdmin
 import Master
 import MasterState
 import Node
@@ -119,24 +120,28 @@ final class AccidentsScenario: StoryScenario, Scenario, @unchecked Sendable {
         guard victims.count >= goal else { return perform(observer, readCurrent) }
         wait(.seconds(5))
         expect(report?.hosts.outdatedDisks.isEmpty == false, "outdated", "no disk is named")
-        start(observer) { program in
-            for number in Self.numbers { _ = try program.get(number, in: .root) }
+        start(observer) { [self] program in
+            for number in Self.numbers {
+                let read = try? program.get(number, in: .root)
+                expect(read == nil || read == content(number, version), "current", "file \(number)")
+            }
         }
         wait(.seconds(3))
         expect(!observer.isIdle, "current", "an outdated disk has served its files")
         for set in sets.filter({ !$0.isServing }).map(\.configuration) {
-            let loss = Operation.acceptLoss(
-                set.set, set.epoch, members: set.members, primary: set.primary)
-            operate(.together([loss, .auditSet(set.set)], isForced: false))
+            operate(.acceptLoss(set.set, set.epoch, members: set.members, primary: set.primary))
         }
         finish(observer)
+        let numbers = Self.numbers + (victims.count > 1 ? [Self.lateNumber] : [])
         perform(observer) { [self] program in
-            let late = try? program.files.lookup(.root, Program.name(Self.lateNumber)).inode
-            let lost = try lostFiles(program)
-            expect(lost == (late.map { [$0] } ?? []), "loss", "\(lost) are listed")
-            guard late != nil else { return }
-            let read = try? program.get(Self.lateNumber, in: .root)
-            expect(read == nil, "loss", "a file that no disk has was read")
+            let lost = try program.lostFiles().map(\.inode)
+            for number in numbers {
+                let file = try program.files.lookup(.root, Program.name(number)).inode
+                let read = try? program.get(number, in: .root)
+                let synced = number == Self.lateNumber ? [1] : content(number, version)
+                expect(read == (lost.contains(file) ? nil : synced), "loss", "file \(number)")
+                try program.files.unlink(.root, Program.name(number))
+            }
         }
         reached.insert("rollback-accepted")
         // The accepted loss must not stop the sets again.
@@ -274,7 +279,7 @@ final class AccidentsScenario: StoryScenario, Scenario, @unchecked Sendable {
         if random.chance(1, of: 2) { world.start(victim) }
         awaitWholeSets()
         perform(observer) { [self] program in
-            let lost = try lostFiles(program)
+            let lost = try program.lostFiles().map(\.inode)
             expect(!lost.isEmpty, "loss", "no file is listed")
             for number in Self.numbers {
                 let isLost = lost.contains(
@@ -283,7 +288,7 @@ final class AccidentsScenario: StoryScenario, Scenario, @unchecked Sendable {
                 expect(read == (isLost ? nil : content(number, version)), "loss", "file \(number)")
                 try program.files.unlink(.root, Program.name(number))
             }
-            while try !lostFiles(program).isEmpty { program.pause(200_000) }
+            while try !program.lostFiles().isEmpty { program.pause(200_000) }
         }
     }
 
@@ -342,16 +347,6 @@ final class AccidentsScenario: StoryScenario, Scenario, @unchecked Sendable {
             let read = try program.get(number, in: .root)
             expect(read == content(number, version), "current", "file \(number) is outdated")
         }
-    }
-
-    private func lostFiles(_ program: Program) throws -> [InodeID] {
-        while case .restoreLosses(let page) = try program.files.admin.query(
-            .restoreLosses(after: 0))
-        {
-            if page.unchecked == 0 { return page.files.map(\.inode) }
-            program.pause(50_000)
-        }
-        throw FileError.io
     }
 
     private func operate(_ operation: Operation, refusedAs cause: Refusal.Cause? = nil) {

@@ -175,6 +175,39 @@ class CodedCell: StoryScenario, @unchecked Sendable {
         for snapshot in all { try submit(.removeSnapshot(snapshot.id)) }
     }
 
+    /// Clones the last file, as of a new snapshot.
+    func cloneFromSnapshot(into directory: InodeID) throws {
+        try takeSnapshot()
+        guard let source = kept.last else { return }
+        let name = Program.name(10 + kept.count { !$0.inode.isHistorical })
+        try submit(.clone([CloneItem(source.inode, .create, directory, name: name)]))
+        kept.append(
+            File(inode: try admin.files.lookup(directory, name).inode, content: source.content))
+        reached.insert("clone")
+    }
+
+    /// Stops all clients and masters, and adopts the cell with masters from the dump that `dump`
+    /// then writes. Client 5 becomes the administrator.
+    func restoreMasters(from dump: (([UInt8]) -> Void) throws -> Void) {
+        for program in [writer, observer, admin] + workers { program?.process.die() }
+        for node in world.nodes.prefix(masters) { world.crash(node, power: true) }
+        do {
+            var bytes: [UInt8] = []
+            try dump { bytes += $0 }
+            var loaded = try MetadataDump(bytes: bytes)
+            try loaded.startOver()
+            world.startMasters(
+                masters, from: loaded, segmentSize: ReplicasScenario.masterSegment, random: &random)
+        } catch {
+            return expect(false, "errors", "\(error)")
+        }
+        workers.append(admin)
+        admin = libraryClient(5)
+        perform(admin) { $0.connect() }
+        wait(.seconds(5))
+        operate(.adopt(withoutMissing: chunkServers.contains(where: \.isDestroyed)))
+    }
+
     func withChaos(_ kinds: [FaultKind] = FaultKind.usual, _ body: () -> Void) {
         // Planned faults refer to their `Chaos` by number, so a run has only one.
         if chaos == nil {

@@ -66,6 +66,10 @@ package enum ScenarioName: String, CaseIterable, Sendable {
     case objects
     /// Erasure coding: encodings, rebuilds and recoveries. The seed selects a story.
     case stripes
+    /// Accidents beyond the tolerance, and the recovery commands. The seed selects the accident.
+    case losses
+    /// A cell without faults reaches its configured form and size. The seed selects a story.
+    case convergence
 }
 
 /// How a run ended.
@@ -145,6 +149,8 @@ package func simulate(
         case .publications: PublicationsScenario(seed: seed, random: &random)
         case .objects: ObjectsScenario(seed: seed, random: &random)
         case .stripes: StripesScenario(seed: seed, random: &random)
+        case .losses: LossesScenario(seed: seed, random: &random)
+        case .convergence: ConvergenceScenario(seed: seed, random: &random)
         case .keys where seed % 4 == 0: RightsScenario(withKeys: true, random: &random)
         case .keys: FilesScenario(withKeys: true, random: &random)
         }

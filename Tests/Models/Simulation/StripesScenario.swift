@@ -9,6 +9,7 @@ import ClientData
 import ClientSessions
 import FileTree
 import LogStore
+import MartletAdmin
 import Master
 import MasterState
 import Node
@@ -135,19 +136,9 @@ final class StripesScenario: CodedCell, Scenario, @unchecked Sendable {
                 }
             case 4: try takeSnapshot()
             case 5: try removeSnapshots()
-            default: try cloneFromSnapshot()
+            default: try cloneFromSnapshot(into: .root)
             }
         }
-    }
-
-    /// The clone is in no volume.
-    private func cloneFromSnapshot() throws {
-        try takeSnapshot()
-        guard let source = kept.last else { return }
-        let name = Program.name(10 + kept.count { !$0.inode.isHistorical })
-        try submit(.clone([CloneItem(source.inode, .create, .root, name: name)]))
-        kept.append(File(inode: try admin.files.lookup(.root, name).inode, content: source.content))
-        reached.insert("clone")
     }
 
     /// The second disk is lost while the shards of the first are rebuilt. The first may return
@@ -215,12 +206,9 @@ final class StripesScenario: CodedCell, Scenario, @unchecked Sendable {
             wait(.seconds(20))
         }
         perform(admin) { [self] program in
-            guard
-                case .restoreLosses(let page) = try program.files.admin.query(
-                    .restoreLosses(after: 0))
-            else { throw FileError.io }
             expect(
-                page.files.contains { $0.inode == file.inode && $0.isCertain }, "content",
+                try program.lostFiles().contains { $0.inode == file.inode && $0.has(.lost) },
+                "content",
                 "no report names the lost file")
         }
         reached.insert("given-up")
@@ -298,28 +286,15 @@ final class StripesScenario: CodedCell, Scenario, @unchecked Sendable {
         waitRandomly(upTo: [100, 3_000, 15_000][random.below(3)])
         isWatching = false
         guard world.failure == nil else { return }
-        do { try restoreMasters() } catch { expect(false, "errors", "\(error)") }
-        checkContent(by: admin)
-        startWorker(6)
-    }
-
-    private func restoreMasters() throws {
-        for program in [writer, observer, admin] + workers { program?.process.die() }
-        for node in world.nodes.prefix(masters) { world.crash(node, power: true) }
-        var bytes: [UInt8] = []
-        try StoppedCell(chunkServers.filter { !$0.isDestroyed }).recover()?
-            .writeDump(of: ReplicasScenario.cell, at: .zero) { bytes += $0 }
-        var dump = try MetadataDump(bytes: bytes)
-        try dump.startOver()
-        world.startMasters(
-            masters, from: dump, segmentSize: ReplicasScenario.masterSegment, random: &random)
-        workers.append(admin)
-        admin = libraryClient(5)
-        perform(admin) { $0.connect() }
-        wait(.seconds(5))
-        operate(.adopt(withoutMissing: chunkServers.contains(where: \.isDestroyed)))
+        let stopped = { [self] in try StoppedCell(chunkServers.filter { !$0.isDestroyed }).recover()
+        }
+        restoreMasters { write in
+            try stopped()?.writeDump(of: ReplicasScenario.cell, at: .zero, write)
+        }
         awaitArchive()
         operate(.discard(Leftovers()))
+        checkContent(by: admin)
+        startWorker(6)
     }
 
     override func stepped(_ node: SimNode) {

@@ -12,7 +12,7 @@ extension ModelCell {
     func run(_ command: CellCommand) throws(CellFailure) {
         try fetchOverview()
         switch command {
-        case .status: _ = try ask(.admin(.cell(.restoreLosses(after: 0))))
+        case .status: _ = try ask(.admin(.cell(.losses(after: 0))))
         case .health:
             var cursor: SetID? = SetID.none
             while let after = cursor {
@@ -21,7 +21,7 @@ extension ModelCell {
                 else { throw CellFailure("the leader does not list faults") }
                 cursor = next
             }
-            _ = try ask(.admin(.cell(.restoreLosses(after: 0))))
+            _ = try ask(.admin(.cell(.losses(after: 0))))
         case .info: try fetchFile()
         }
     }
