@@ -45,7 +45,8 @@ struct Main {
     private static var takingBytes: [any ParsableCommand.Type] {
         [
             Put.self, Get.self, List.self, Cat.self, StatCommand.self, MakeDirectory.self,
-            Remove.self, Move.self, DiskUsage.self, Verify.self, Info.self, Explain.self,
+            Remove.self, Move.self, DiskUsage.self, Accept.self, SalvageCommand.self, Verify.self,
+            Info.self, Explain.self,
             VolumeCommand.self, SnapshotCommand.self, CloneCommand.self, DeletedCommand.self,
         ]
     }
@@ -126,6 +127,6 @@ struct Martlet: ParsableCommand {
         subcommands: [
             MasterCommand.self, ChunkServerCommand.self, ClientCommand.self, SettingsCommand.self,
             MaintenanceCommand.self, RebalanceCommand.self, ScrubCommand.self, MetaCommand.self,
-            SetCommand.self, TrashCommand.self,
+            SetCommand.self, Accept.self, SalvageCommand.self, TrashCommand.self,
         ])
 }

@@ -133,6 +133,7 @@ final class Download {
         throws(MartletError)
     {
         let found = try source.resolve(as: caller, followLast: !options.recursive)
+        if options.salvages, found.kind != .file { throw Self.irregular(source, found.kind) }
         if found.kind == .directory, !options.recursive { throw TargetRules.directory(source.text) }
         var job = DownloadJob(
             attributes: found, remote: source.text, local: LocalPath(target.path), isTop: true)
@@ -154,12 +155,14 @@ final class Download {
             written.insert(job.local.directory)
             return try add(job)
         }
-        guard found.kind == .file else {
-            throw MartletError(.failed, "\(source.text): is not a regular file (\(found.kind))")
-        }
+        guard found.kind == .file else { throw Self.irregular(source, found.kind) }
         try admit(job)
         progress.finishWalk()
         try downloader.copy(job, to: stream)
+    }
+
+    private static func irregular(_ source: RemotePath, _ kind: FileKind) -> MartletError {
+        MartletError(.failed, "\(source.text): is not a regular file (\(kind))")
     }
 
     /// Opens a device, or a FIFO once it has a reader.

@@ -190,9 +190,15 @@ struct FileDownloader: Sendable {
         _ body: (UnsafeRawBufferPointer, UInt64) throws(MartletError) -> Void
     ) throws(MartletError) -> ChecksummedRange {
         defer { source.close() }
-        var whole = ChecksummedRange(at: 0)
+        var (whole, salvager) = (ChecksummedRange(at: 0), options.salvages ? Salvager(source) : nil)
+        defer { if let salvager { progress.setGaps(salvager.gaps) } }
         while true {
-            let count = try source.read(at: whole.length, into: buffer)
+            let count: Int
+            if let salvaged = try salvager?.read(at: whole.length, into: buffer) {
+                count = salvaged
+            } else {
+                count = try source.read(at: whole.length, into: buffer)
+            }
             if count == 0 { return whole }
             let bytes = UnsafeRawBufferPointer(rebasing: buffer[..<count])
             try body(bytes, whole.length)

@@ -1,5 +1,6 @@
 // The options and the result of an upload or a download.
 
+package import Base
 import Glibc
 
 /// How `Cell.upload` and `Cell.download` copy.
@@ -19,6 +20,10 @@ public struct TransferOptions: Sendable {
     public var jobs: Int
     /// The umask for a new file that is uploaded from a pipe or a device.
     package var umask: UInt16 = 0o022
+    /// Files in the cell that cannot be read in full. An upload never skips them.
+    package var lostFiles: Set<InodeID> = []
+    /// The download of one file leaves holes for the ranges that fail with EIO.
+    package var salvages = false
 
     public init(
         recursive: Bool = false, verify: Bool = true, skipUnchanged: Bool = true,

@@ -19,6 +19,8 @@ package final class TransferProgress: Sendable {
         package fileprivate(set) var isWalkComplete = false
         package fileprivate(set) var failures: [(path: String, error: MartletError)] = []
         package fileprivate(set) var stopReason: MartletError?
+        /// The ranges that a salvage could not read, in ascending order.
+        package fileprivate(set) var gaps: [Range<UInt64>] = []
     }
     enum Outcome { case file, directory, link, skipped }
 
@@ -101,6 +103,8 @@ package final class TransferProgress: Sendable {
     func discardBytes(_ count: UInt64) {
         current.withLock { $0.summary.bytes -= min($0.summary.bytes, count) }
     }
+
+    func setGaps(_ gaps: [Range<UInt64>]) { current.withLock { $0.gaps = gaps } }
 
     func finishWalk() { current.withLock { $0.isWalkComplete = true } }
 

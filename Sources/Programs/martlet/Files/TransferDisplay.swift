@@ -55,10 +55,12 @@ final class TransferDisplay: Sendable {
     private let start = BootClock.now()
     private let line: ProgressLine
 
+    convenience init(_ flags: TransferFlags) { self.init(isQuiet: flags.quiet, isJSON: flags.json) }
+
     /// From now on a signal stops the transfer; see `onInterruption`.
-    init(_ flags: TransferFlags) {
-        (isQuiet, isJSON) = (flags.quiet, flags.json)
-        line = ProgressLine(isWanted: !flags.quiet && !flags.json)
+    init(isQuiet: Bool, isJSON: Bool) {
+        (self.isQuiet, self.isJSON) = (isQuiet, isJSON)
+        line = ProgressLine(isWanted: !isQuiet && !isJSON)
         onInterruption { [progress] in
             progress.stop(
                 MartletError(.interrupted, "interrupted; run the command again to copy the rest"))
