@@ -145,7 +145,10 @@ struct FileUploader: Sendable {
 
     /// The existing target, if it stays when it has the content of the source.
     private func kept(_ job: UploadJob, _ source: Attributes) -> Attributes? {
-        job.place.existing.flatMap { options.maySkip(source, $0, isTop: job.isTop) ? $0 : nil }
+        guard let old = job.place.existing, !options.lostFiles.contains(old.inode) else {
+            return nil
+        }
+        return options.maySkip(source, old, isTop: job.isTop) ? old : nil
     }
 
     /// Returns whether the existing target is, or has become, a copy of the source.
