@@ -29,6 +29,8 @@ package struct StreamReceiver {
     private var source: any RecordSource
     /// The stream was admitted, and the mirror's position refers to it.
     private(set) var isStarted = false
+    /// The stream replaces files that lost data, so it builds on none of their content.
+    var isRepair = false
 
     /// With `isForced`, the volume may give up its present state for the stream's.
     package init(
@@ -98,7 +100,7 @@ package struct StreamReceiver {
         let staging = try StreamStaging(in: root, fingerprint: fingerprint, service, progress)
         // An object that was created again would lack the data before the position.
         if isContinued, try !staging.isPopulated(difference) { try abandonStaging("is incomplete") }
-        try staging.populate(difference)
+        try staging.populate(difference, isWhole: isRepair)
         try receiveData(from: record, catalog, staging)
         try staging.setSizes(difference)
         let snapshot = try commit(catalog, on: base?.id, staging)

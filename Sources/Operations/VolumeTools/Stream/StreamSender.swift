@@ -21,6 +21,8 @@ package struct StreamSender: RecordSource {
     private let base: VolumeSnapshot?
     private let reader: DifferenceReader
     private let withKind: Bool
+    /// The paths of the files that a repair sends again.
+    private var resent: [[[UInt8]]] = []
     private var progress: ToolProgress { reader.progress }
     /// The number of objects in the stream; nil before the first record.
     private var objects: Int?
@@ -42,6 +44,15 @@ package struct StreamSender: RecordSource {
         reader = DifferenceReader(
             service: service, root: volume.volume.root,
             pair: SnapshotPair(old: base?.id, new: snapshot.id), progress: progress)
+    }
+
+    /// A stream from a snapshot to itself, with the whole content of the files at these paths.
+    init(
+        resending paths: [[[UInt8]]], in snapshot: VolumeSnapshot, of volume: VolumeStatus,
+        _ service: VolumeService, _ progress: ToolProgress
+    ) {
+        self.init(snapshot, from: snapshot, of: volume, service, progress)
+        resent = paths
     }
 
     /// Sends the stream, and returns the number of objects in it. With `tag`, both snapshots are
@@ -126,10 +137,17 @@ package struct StreamSender: RecordSource {
 
     /// Compares the snapshots, and queues the metadata and the changed files.
     private mutating func begin() throws {
-        let difference = try reader.difference()
+        let (isRepair, files) = (!resent.isEmpty, try reader.inodes(at: resent))
+        let difference = try reader.difference(including: files)
+        for file in files {
+            guard var entry = try difference.entries[file], entry.kind == .file else { continue }
+            entry.hasNewContent = true
+            try difference.entries.set(file, entry)
+        }
         objects = difference.entries.count
         var header = StreamHeader(
-            identity: snapshot.identity, base: base?.identity ?? 0, name: snapshot.name,
+            identity: isRepair ? MirrorRepair.interimIdentity(for: snapshot) : snapshot.identity,
+            base: base?.identity ?? 0, name: isRepair ? MirrorRepair.interimName : snapshot.name,
             root: difference.root, start: start)
         header.origin = VolumeSnapshot.Origin(
             withKind ? snapshot.kind : .manual, time: snapshot.taken)
@@ -149,7 +167,7 @@ package struct StreamSender: RecordSource {
             guard let new = entry.new?.attributes, new.kind == .file, new.size > 0,
                 entry.old == nil || entry.hasNewContent
             else { return nil }
-            return File(id: row.id, size: new.size, oldSize: entry.old?.size)
+            return File(id: row.id, size: new.size, oldSize: isRepair ? nil : entry.old?.size)
         }
     }
 

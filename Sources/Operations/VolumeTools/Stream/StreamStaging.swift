@@ -82,10 +82,15 @@ struct StreamStaging {
     }
 
     /// Creates the objects that are missing. The old objects of `difference` are in a snapshot.
-    func populate(_ difference: TreeDifference) throws {
+    /// With `isWhole`, the stream has all the content of its files, so none begins as a clone.
+    func populate(_ difference: TreeDifference, isWhole: Bool) throws {
         progress.begin("creating objects")
         try difference.entries.scanBatches { rows in
-            try create(rows.filter { try !objects.contains($0.id) })
+            let missing = try rows.filter { try !objects.contains($0.id) }.map { row in
+                isWhole && row.value.hasNewContent
+                    ? InodeValue(row.id, TreeDifference.Entry(new: row.value.new)) : row
+            }
+            try create(missing)
         }
     }
 

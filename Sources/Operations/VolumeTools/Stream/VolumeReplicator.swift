@@ -23,8 +23,12 @@ package struct VolumeReplicator {
             name = "\(path.text) in the cell \(cellName)"
         }
     }
+    /// A file of the mirror, or of one of its snapshots, that cannot be read in full.
+    package typealias LostPath = (inode: InodeID, names: [[UInt8]])
     /// The names of snapshots.
     package struct Summary {
+        /// The number of lost files that were sent again.
+        package fileprivate(set) var repaired = 0
         package fileprivate(set) var sent: [String] = []
         package fileprivate(set) var expired: [String] = []
         package fileprivate(set) var newest = ""
@@ -67,12 +71,21 @@ package struct VolumeReplicator {
 
     /// With `isForced`, the mirror may give up a state that the source does not have. With
     /// `prunes`, it also loses the unscheduled snapshots that the source has removed.
-    package mutating func run(isForced: Bool, prunes: Bool) throws(MartletError) -> Summary {
+    /// `lostFiles` returns those that the mirror has at the time of the call.
+    package mutating func run(isForced: Bool, prunes: Bool, lostFiles: () throws -> [LostPath])
+        throws(MartletError) -> Summary
+    {
         let what = "cannot replicate \(volume.path.name) to the mirror \(mirror.path)"
         return try describing(what) {
             try HeldClaim.with(.rewrite(mirror.volume.volume.id), target, progress) { claim in
                 try mirror.takeOver()
-                let (plan, before) = (try plan(isForced: isForced), mirror.snapshots)
+                let repair = MirrorRepair(
+                    volume: volume, source: source, target: target, progress: progress)
+                try repair.finish(&mirror)
+                let plan = try plan(isForced: isForced)
+                // The changes of later snapshots cannot be written over lost data.
+                summary.repaired = try repair.run(on: &mirror, lost: try lostFiles(), claim)
+                let before = mirror.snapshots
                 var base = plan.common
                 for snapshot in plan.missing {
                     guard try send(snapshot, from: base, isForced: isForced, claim) else {
@@ -84,6 +97,9 @@ package struct VolumeReplicator {
                 }
                 guard let base, base.identity == mirror.base?.identity else {
                     throw refuse("the source has no newer snapshot that it can send; take one")
+                }
+                if !summary.sent.isEmpty {
+                    summary.repaired += try repair.run(on: &mirror, lost: try lostFiles(), claim)
                 }
                 try target.keep(
                     SourceSettings.all(of: volume, try source.list()), for: mirror.volume)
@@ -101,7 +117,9 @@ package struct VolumeReplicator {
     private func refuse(_ reason: String) -> MartletError { MartletError(.refusedAsUnsafe, reason) }
 
     private func plan(isForced: Bool) throws -> ReplicationPlan {
-        let snapshots = try source.snapshots(of: volume).filter { $0.name != Mirror.stagedSnapshot }
+        let snapshots = try source.snapshots(of: volume).filter {
+            $0.name != Mirror.stagedSnapshot && $0.name != MirrorRepair.interimName
+        }
         guard let newest = snapshots.last else {
             throw MartletError(
                 .notFound, "it has no snapshots (martlet snapshot create or snapshot schedule)")

@@ -21,12 +21,13 @@ struct DifferenceReader: Sendable {
 
     private var fileSystem: FileSystem { service.fileSystem }
 
-    func difference() throws -> TreeDifference {
+    /// The result also has entries for the inodes of `extra`, even if they are unchanged.
+    func difference(including extra: [InodeID] = []) throws -> TreeDifference {
         progress.begin("comparing")
         let result = TreeDifference(root: root, names: SpillList(service.spill))
         // The value tells whether the masters have reported the inode as changed.
         let seen = try changedInodes()
-        try seen.insert(root, false)
+        for inode in [root] + extra { try seen.insert(inode, false) }
         let waiting = SpillList<InodeID>(service.spill)
         try seen.scan { try waiting.append($0.id) }
         while waiting.count > 0 {
@@ -183,6 +184,24 @@ struct DifferenceReader: Sendable {
             try list([directory], in: snapshot, body)
         }
         return Ancestry(try search.places(of: inodes, known: known))
+    }
+
+    /// The objects of the newer snapshot at these paths below the root, as far as they exist.
+    func inodes(at paths: [[[UInt8]]]) throws -> [InodeID] {
+        var (found, open) = (Set<InodeID>(), paths.map { (inode: root, rest: $0[...]) })
+        while !open.isEmpty {
+            found.formUnion(open.filter(\.rest.isEmpty).map(\.inode))
+            var wanted: [NamePlace: [ArraySlice<[UInt8]>]] = [:]
+            for (parent, rest) in open {
+                guard let name = rest.first else { continue }
+                wanted[NamePlace(parent: parent, name: name), default: []].append(rest.dropFirst())
+            }
+            open = []
+            try list(Set(wanted.keys.map(\.parent)).sorted(), in: pair.new) { inode, place in
+                open += wanted[place, default: []].map { (inode, $0) }
+            }
+        }
+        return found.sorted()
     }
 
     private func list(

@@ -15,7 +15,8 @@ struct VolumeReplicate: ParsableCommand {
             snapshots that are newer than the mirror's last one, and resumes an interrupted run. \
             The source holds that last snapshot until the mirror has confirmed the next. Scheduled \
             snapshots expire by the mirror's schedule, or else by the source's. The command takes \
-            no snapshots; see `martlet snapshot schedule`.
+            no snapshots; see `martlet snapshot schedule`. Files that the mirror has lost are sent \
+            again. Exits with 3 if some of the mirror still cannot be read.
             """)
 
     @Argument(help: "The volume.")
@@ -77,19 +78,23 @@ struct VolumeReplicate: ParsableCommand {
             var replicator = try VolumeReplicator(
                 from: .init(path, in: near.target.cell, called: nearName, service),
                 to: .init(mirror, in: far.target.cell, called: farName, target), progress)
-            let summary = try replicator.run(isForced: force, prunes: prune)
-            let losses = try LostFiles(far, all: true).within(mirror)
-            if losses.count > 0 {
-                throw MartletError(.partlyDone, "in the mirror, " + losses.cause)
-            }
+            let losses = try MirrorLosses(at: mirror, far, patience: cell.interval)
+            let summary = try replicator.run(
+                isForced: force, prunes: prune, lostFiles: losses.known)
+            try losses.requireNone(
+                after: summary.newest,
+                repair: "if martlet fsck lists the files at the source too, replace them there "
+                    + "and take a snapshot; then repeat this command")
             return (path, summary, replicator.tag, progress.state.bytes)
         }
         if json {
             return print(json: [
                 "volume": path.text, "mirror": to, "snapshot": summary.newest, "sent": summary.sent,
                 "expired": summary.expired, "bytes": bytes, "hold": tag, "previous": summary.safety,
+                "repaired": summary.repaired,
             ])
         }
+        if summary.repaired > 0 { print("lost files that were sent again: \(summary.repaired)") }
         if !summary.sent.isEmpty {
             print("sent \(abridged(summary.sent.map(\.shown))): \(Amounts.human(bytes)) of data")
         }

@@ -69,7 +69,8 @@ struct SnapshotReceive: ParsableCommand {
         discussion: """
             The first stream must be a full one, and needs an empty volume. The volume becomes a \
             mirror, which is read-only until `martlet volume promote`. Its files change only when \
-            a stream has arrived completely. An interrupted stream can be repeated or resumed.
+            a stream has arrived completely. An interrupted stream can be repeated or resumed. \
+            Exits with 3 if the snapshot has arrived, but some of the mirror cannot be read.
             """)
 
     @Argument(help: "The volume.")
@@ -85,13 +86,21 @@ struct SnapshotReceive: ParsableCommand {
         guard isatty(0) != 1 else {
             throw MartletError(.usage, "standard input must be a stream of martlet snapshot send")
         }
-        let (path, result, bytes) = try cell.runTool("snapshot receive") { service, progress in
+        let (path, result, bytes) = try withProgress { progress in
+            let admin = try cell.admin("snapshot receive")
+            defer { admin.close() }
+            let service = VolumeService(admin.fileSystem)
             let path = try argument.resolve(service, force ? .destroying : .existing)
             var input = StandardInput(progress: progress)
             var receiver = try StreamReceiver(at: path, isForced: force, service, progress) {
                 try input.read($0)
             }
-            return (path, try receiver.receive(), progress.state.bytes)
+            let result = try receiver.receive()
+            try MirrorLosses(at: path, admin, patience: cell.interval).requireNone(
+                after: result.snapshot.name,
+                repair: "run martlet volume replicate at the source, or send a new snapshot "
+                    + "without --from to martlet snapshot receive --force")
+            return (path, result, progress.state.bytes)
         }
         if json {
             return print(json: [
