@@ -113,19 +113,6 @@ package struct MetadataRestore {
         try LocalFile.removeTree(Array(place.temporary.utf8))
     }
 
-    /// Advice for the operator if the disks hold newer metadata than the restored dump.
-    package static func newerArchive(_ admin: Admin) throws(MartletError) -> String? {
-        let status = try admin.archiveStatus()
-        guard status.restoredFrom != nil else {
-            return nil
-        }
-        let survey = try ArchiveSurvey(admin, timeout: Limits.requestTimeout)
-        guard let newer = survey.archives(newerThan: status).first else { return nil }
-        return "the chunk servers hold newer metadata than the restored dump, up to slot "
-            + "\(newer.end). To keep those changes, stop the masters before clients write, run "
-            + "martlet meta recover FILE SERVER... --archive \(newer.id), and restore that file"
-    }
-
     /// Brings the restored sets online, and waits for them. Returns the result as text.
     package static func adopt(withoutMissing: Bool, within limit: Interval, _ admin: Admin)
         throws(MartletError) -> String
@@ -143,7 +130,7 @@ package struct MetadataRestore {
             let total = Int(overview.status.sets.total) + held.count { !$0.groups.isEmpty }
             guard let first = held.first, let reason = first.held else {
                 return "\(total) replica sets were adopted\n"
-                    + "next: martlet fsck lists the files whose data was deleted after the dump"
+                    + "next: martlet fsck lists the files that lost data or are in doubt"
             }
             guard BootClock.now() < end else {
                 let remedy =

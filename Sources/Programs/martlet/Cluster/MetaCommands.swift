@@ -204,21 +204,23 @@ struct MetaAdopt: ParsableCommand {
             Run this command when every chunk server of the cell is up and no master from before \
             the restore is running. A replica set comes online when all disks have reported and \
             all of its replicas are present; the command waits for that. The adoption continues if \
-            this command is interrupted.
+            this command is interrupted. Exits with 9 if the chunk servers hold newer metadata than \
+            the dump, or if one of them does not answer.
             """)
 
     @Flag(help: "Treat servers that are down as lost, and adopt every set with a replica left.")
     var withoutMissing = false
-    @Flag(help: "Do not look for newer metadata on the chunk servers.")
+    @Flag(help: "Give up newer metadata on the chunk servers. Keys that it revokes stay revoked.")
     var ignoreArchive = false
     @OptionGroup var cell: CellOptions
 
     mutating func run() throws {
         let admin = try cell.admin("meta adopt")
         defer { admin.close() }
-        if !ignoreArchive, let advice = try MetadataRestore.newerArchive(admin) {
-            Warnings.report(advice)
-        }
+        let check = try AdoptionCheck(
+            admin, ignoresArchive: ignoreArchive, withoutMissing: withoutMissing,
+            within: cell.interval)
+        for name in try check.prepare(admin) { print("revoked \(name.shown), as after the dump") }
         print(
             try MetadataRestore.adopt(withoutMissing: withoutMissing, within: cell.interval, admin))
     }
