@@ -78,6 +78,7 @@ package struct Drain {
     private let admin: Admin
     private let servers: [ServerStatus]
     private let total: Int
+    package let warnings: [String]
 
     package var names: String { servers.names }
 
@@ -86,7 +87,11 @@ package struct Drain {
         self.admin = admin
         servers = try overview.servers(named: names)
         total = servers.reduce(0) { $0 + overview.setCount(on: $1) }
+        // A repetition of the command only waits for the running drain.
+        let check =
+            servers.allSatisfy(overview.isDraining) ? nil : try DrainCheck(servers, overview, admin)
         try admin.perform(on: servers) { .drain($0, isDraining: true) }
+        warnings = check?.warnings ?? []
     }
 
     package func progress() throws(MartletError) -> TaskProgress {

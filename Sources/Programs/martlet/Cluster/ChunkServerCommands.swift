@@ -27,7 +27,8 @@ struct ChunkServerDrain: ParsableCommand {
         discussion: """
             Each replica is copied to another server before it is removed, so redundancy never \
             drops. The drain continues if this command is interrupted. To cancel it, run `martlet \
-            chunkserver undrain`.
+            chunkserver undrain`. Exits with 9 if the other disks have no room, or if damage would \
+            stop the drain. Warns if data will change its medium.
             """)
 
     @Argument(help: "Chunk server names or IDs. NAME/2 selects the second disk of a server.")
@@ -39,6 +40,7 @@ struct ChunkServerDrain: ParsableCommand {
         let admin = try cell.admin("chunkserver drain")
         defer { admin.close() }
         let drain = try Drain(starting: servers, admin)
+        for warning in drain.warnings { Warnings.report(warning) }
         let command = "martlet chunkserver list"
         guard !wait.detach else { return print("draining: \(command) shows the progress") }
         try Waiting.until(
