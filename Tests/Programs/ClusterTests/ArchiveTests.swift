@@ -88,12 +88,14 @@ extension Cell {
         }
     }
 
-    @Test("After an old dump, the archive is recommended, and leftover sets can be discarded")
+    @Test("An old dump is adopted only on request, revives no key, and leaves sets to discard")
     func leftovers() throws {
         try Cell.with(mounted: false) { cell in
             let dump = cell.folder + "/dump"
             try cell.expectExit(0, ["meta", "discard"], saying: "nothing to discard")
+            try cell.shell("for key in leaked valid; do m key new $key -o $key.key; done")
             try cell.martlet("meta", "dump", dump)
+            try cell.martlet("key", "revoke", "leaked")
             try cell.martlet("put", dump, "/in-a-known-set")
             try cell.martlet("volume", "create", "/v", "--goal", "2")
             try cell.martlet("put", dump, "/v/late")
@@ -101,8 +103,14 @@ extension Cell {
             try cell.martlet("meta", "dump", dump + "-2")
             try cell.awaitArchive()
             try cell.killMasters()
-            try cell.restoreMasters(from: dump)
-            try cell.expectExit(0, ["meta", "adopt"], saying: "martlet meta recover")
+            try cell.loadMasters(from: dump)
+            try cell.expectExit(9, ["meta", "adopt"], saying: "martlet meta recover")
+            try cell.expectExit(
+                0, ["meta", "adopt", "--ignore-archive", "--deadline", "90"],
+                saying: "revoked leaked")
+            try cell.settled()
+            let keys = try cell.martlet("key", "list").output
+            #expect(keys.contains("valid") && !keys.contains("leaked"), "\(keys)")
             try cell.expectExit(2, ["health"], saying: "martlet meta discard")
             try cell.expectExit(9, ["meta", "discard", "--yes"], saying: "refers to these sets")
             try cell.expectExit(9, ["meta", "discard"], saying: "written after the dump stay")

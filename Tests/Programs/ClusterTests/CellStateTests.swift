@@ -51,7 +51,7 @@ extension Cell {
             try run(["rm", "-r", cell.path + "/master-1/disk"])
             try cell.martlet("meta", "load", cell.folder + "/dump")
             try cell.up()
-            try cell.martlet("meta", "adopt")
+            try cell.martlet("meta", "adopt", "--ignore-archive")
             #expect(try cell.martlet("settings", "goal").output == "1\n")
         }
     }

@@ -125,14 +125,8 @@ private struct ModelFile {
                     cell.damage("chunkserver-\(server)", file.bytes[lost...].prefix(32)) > 0)
             }
             #expect(try cell.attempt(["verify", "/v/file"]).status == 4)
-            var set: Substring?
-            try eventually("health names the set") {
-                let words = try cell.attempt(["health"]).output.split(
-                    whereSeparator: \.isWhitespace)
-                set = words.drop { $0 != "accept-loss" }.dropFirst().first
-                return set != nil
-            }
-            try cell.martlet("set", "accept-loss", String(set ?? ""), "--yes")
+            try cell.awaitFinding("DATA_LOST", "/v/file", "accept-loss --all")
+            try cell.martlet("set", "accept-loss", "--all", "--yes")
             try cell.martlet("snapshot", "remove", "/v", "old")
             try eventually("the old layer is gone", limit: 120) {
                 try cell.logicalBytes() <= 3 * size

@@ -6,14 +6,19 @@ import Glibc
 import Testing
 
 extension Cell {
-    /// Replaces the masters of a stopped cell by those of a dump, and brings the cell online.
-    func restoreMasters(from dump: String) throws {
+    /// Replaces the masters of a stopped cell by those of a dump, and starts the cell.
+    func loadMasters(from dump: String) throws {
         for master in names(in: path) where master.hasPrefix("master-") {
             try run(["rm", "-r", "\(path)/\(master)/disk"])
         }
         try martlet("meta", "load", dump)
         try up()
-        try martlet("meta", "adopt", "--deadline", "90")
+    }
+
+    /// The same, and brings the cell online. With `isNewest`, no archive may be newer.
+    func restoreMasters(from dump: String, isNewest: Bool = false) throws {
+        try loadMasters(from: dump)
+        try shell("m meta adopt --deadline 90" + (isNewest ? "" : " --ignore-archive"))
         try settled()
     }
 }
@@ -55,12 +60,23 @@ extension Cell {
                 mkdir backup; seq 50000 >backup/removed; touch -r mnt/e/removed backup/removed
                 m put -r --update backup /e; m cat /e/removed | cmp - backup/removed
                 """)
+            try acceptCutFiles(cell)
             try shell("cd e; rm sparse-cut; echo new >emptied; seq 50000 1<>cut")
             try eventually("the finding ends") {
                 try !cell.attempt(["health"]).output.contains("DATA_LOST")
             }
             #expect(try !cell.attempt(["fsck"]).output.contains("/e/"))
         }
+    }
+
+    private func acceptCutFiles(_ cell: Cell) throws {
+        try cell.expect("m cat /e/cut", 1, "Input/output error")
+        try cell.expect("m accept /e/kept --yes", 8, "has no doubtful range")
+        try cell.expect("m accept /e/emptied --yes", 8, "lost ranges cannot be accepted")
+        try cell.expect("m accept /e/cut", 9, "/e/cut: bytes 0-288893 may differ")
+        try cell.shell("m accept /e/cut --yes")
+        try cell.expect("m cat /e/sparse-cut", 1, "Input/output error")
+        #expect(try cell.shell("m accept /e --yes").contains("of 1 file stay unreadable"))
     }
 
     private func expectNamed(_ paths: [String], _ cell: Cell) throws {
@@ -101,7 +117,7 @@ extension Cell {
             #expect(held.output.contains("martlet meta adopt"))
             #expect(try storedBytes(cell) >= stored)
             try expectHeldWithoutOne(cell)
-            try cell.martlet("meta", "adopt", "--deadline", "90")
+            try cell.martlet("meta", "adopt", "--ignore-archive", "--deadline", "90")
             try cell.settled()
             try expectContent(cell, stored)
             // All of it again after everything was started anew.
@@ -186,9 +202,7 @@ extension Cell {
     /// While one chunk server is down, nothing is adopted.
     private func expectHeldWithoutOne(_ cell: Cell) throws {
         try cell.kill("chunkserver-2")
-        let waiting = try cell.attempt(["meta", "adopt", "--deadline", "4"])
-        #expect(waiting.status == 3, "\(waiting.errors)")
-        #expect(waiting.errors.contains("chunkserver-2 has not reported"), "\(waiting.errors)")
+        try cell.expect("m meta adopt --ignore-archive --deadline 4", 9, "add --without-missing")
         try cell.up()
     }
 

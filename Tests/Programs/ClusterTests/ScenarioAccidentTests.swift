@@ -13,6 +13,13 @@ extension Cell {
         }
     }
 
+    /// Gives up the server with the only replica of a file.
+    fileprivate func loseReplica(of path: String) throws {
+        try kill(try place(of: path).primary)
+        try awaitFinding("SET_UNAVAILABLE")
+        try shell("m set accept-loss --all --yes")
+    }
+
     fileprivate func expectData() throws { try shell("m cat /data | cmp - data") }
 
     func awaitFinding(_ words: String...) throws {
@@ -90,21 +97,68 @@ extension Cell {
     }
 
     @Test(
-        "A switch to a mirror that has lost data names the files",
+        "A mirror that has lost data is repaired, except for its older snapshots",
         .enabled(if: Scenario.isChosen("lost-mirror")))
     func lostMirror() throws {
         try Cell.withOneReplica { cell, _ in
             let replicate = "m volume replicate /v --to \(cell.path):/w"
             try cell.shell("m volume create /v --goal 3; m volume create /w; m put data /v")
-            try cell.shell("m snapshot create /v one")
-            #expect(try !cell.shell(replicate + " 2>&1").contains("lost data"))
-            try cell.kill(try cell.place(of: "/w/data").primary)
-            try cell.awaitFinding("SET_UNAVAILABLE")
-            try cell.shell("m set accept-loss --all --yes; m volume demote /v")
-            for command in [replicate, "m volume promote /w"] {
-                let output = try cell.shell(command + " 2>&1")
-                #expect(output.contains("in the mirror, 1 file lost data: /w/data."), "\(output)")
+            try cell.shell("m snapshot create /v one; m snapshot create /v two; " + replicate)
+            try cell.shell("m snapshot hold /w two")
+            try cell.loseReplica(of: "/w/data")
+            try cell.expect(replicate, 3, "snapshot remove /w NAME): one")
+            try cell.shell("m cat /w/data | cmp - data; m cat /w/.snapshots/two/data | cmp - data")
+            try cell.expect("m snapshot remove /w two", 9, "keep")
+            try cell.shell("m snapshot remove /w one; m snapshot create /v three; " + replicate)
+            try cell.shell("m cat /w/.snapshots/three/data | cmp - data")
+            #expect(try !cell.attempt(["health"]).output.contains("DATA_LOST"))
+        }
+    }
+
+    @Test(
+        "A stream into a mirror that has lost data fails, and a full one repairs it",
+        .enabled(if: Scenario.isChosen("lost-receiver")))
+    func lostReceiver() throws {
+        try Cell.withOneReplica { cell, _ in
+            func send(_ name: String, _ base: String = "", _ flag: String = "") -> String {
+                "m snapshot create /v \(name); m snapshot send /v \(name) \(base) > stream; "
+                    + "m snapshot receive /w \(flag) < stream"
             }
+            try cell.shell("m volume create /v --goal 3; m volume create /w; m put data /v")
+            try cell.shell(send("one"))
+            try cell.loseReplica(of: "/w/data")
+            try cell.expect(send("two", "--from one"), 3, "snapshot receive --force")
+            try cell.expect(send("three", "", "--force"), 3, "snapshot remove /w NAME")
+            try cell.shell("m cat /w/data | cmp - data")
+            let promoted = try cell.shell("m volume promote /w 2>&1")
+            #expect(promoted.contains("/w/.snapshots/one/data"), "\(promoted)")
+            for name in try cell.martlet("ls", "/w/.snapshots").output.split(separator: "\n")
+            where name != "three" {
+                try cell.martlet("snapshot", "remove", "/w", String(name))
+            }
+            #expect(try !cell.attempt(["health"]).output.contains("/w/"))
+        }
+    }
+
+    @Test(
+        "A drain names a change of the medium, and is refused without room",
+        .enabled(if: Scenario.isChosen("drain-check")))
+    func drainCheck() throws {
+        let options = [
+            "--goal", "1", "--masters", "1", "--chunkservers", "2", "--capacity", "128M",
+        ]
+        try Cell.with(options, mounted: false) { cell in
+            try cell.shell("head -c 5M /dev/urandom > data; m put data /data")
+            let server = try cell.place(of: "/data").primary
+            try cell.shell("m chunkserver media chunkserver-{1,2} ssd")
+            try cell.martlet("chunkserver", "media", server, "hdd")
+            // A later report of the server has the size of the data.
+            try cell.awaitLogMark(on: server)
+            let drained = try cell.shell("m chunkserver drain \(server) 2>&1")
+            #expect(drained.contains("change their medium to ssd"), "\(drained)")
+            try cell.martlet("chunkserver", "undrain", server)
+            try cell.shell("for file in {1..28}; do m put data /$file; done")
+            try cell.expect("m chunkserver drain \(server) --detach", 9, "have no room")
         }
     }
 
@@ -181,7 +235,9 @@ extension Cell {
             try cell.awaitFinding("DISK_OUTDATED: \(server)", "martlet set accept-loss --all")
             #expect(try cell.attempt(["cat", "/data", "--deadline", "2"]).output.isEmpty)
             try cell.shell("m set accept-loss --all --yes")
-            try cell.awaitFinding("DATA_LOST", "2 files lost data", "/grown", "/late")
+            try cell.awaitFinding("DATA_LOST", "3 files cannot be read", "/data", "/grown", "/late")
+            try cell.expect("m cat /data", 1, "Input/output error")
+            try cell.shell("m accept /data --yes")
             for file in ["/grown", "/late"] {
                 try cell.expect("m cat \(file) > /dev/null", 1, "Input/output error")
                 try cell.martlet("rm", file)
@@ -233,7 +289,7 @@ extension Cell {
             empty.signal(SIGKILL)
             _ = try empty.wait()
             try cell.shell("m meta recover dump")
-            try cell.restoreMasters(from: cell.folder + "/dump")
+            try cell.restoreMasters(from: cell.folder + "/dump", isNewest: true)
             try cell.expectData()
             // The snapshot has kept the identity that the stream names.
             try cell.expect("m snapshot receive /w < stream", 9, "already has this snapshot")
@@ -257,7 +313,7 @@ extension Cell {
             #expect(try cell.attempt(["cat", "/data", "--deadline", "1"]).output.isEmpty)
             try cell.killMasters()
             try cell.shell("m meta recover dump")
-            try cell.restoreMasters(from: cell.folder + "/dump")
+            try cell.restoreMasters(from: cell.folder + "/dump", isNewest: true)
             try cell.expectData()
             try cell.awaitHealth()
         }

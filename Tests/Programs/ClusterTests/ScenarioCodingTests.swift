@@ -294,8 +294,7 @@ private struct Applications {
         try cell.expectFiles()
         for server in (1...3).map({ "chunkserver-\($0)" }) {
             try eventually("\(server) can stop", limit: 120) {
-                _ = try cell.attempt(["fsck", "--repair", "--wait", "10"])
-                return try cell.attempt(["chunkserver", "can-stop", server]).status == 0
+                try cell.attempt(["chunkserver", "can-stop", server]).status == 0
             }
         }
     }
@@ -314,8 +313,7 @@ private struct Applications {
         try cell.shell("cmp -n $(stat -c %s part) part want/0; m put --force want/* /v")
         try cell.expectFiles()
         try eventually("the cell is healthy", limit: 120) {
-            _ = try cell.attempt(["fsck", "--repair", "--wait", "10"])
-            return try cell.attempt(["health"]).status == 0
+            try cell.attempt(["health"]).status == 0
         }
     }
 }

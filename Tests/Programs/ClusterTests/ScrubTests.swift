@@ -94,9 +94,8 @@ extension Cell {
     func lostBlock() throws {
         try Cell.with(["--chunkservers", "3"], mounted: false) { cell in
             let data = noise(1 << 20, seed: 35)
-            let file = cell.folder + "/data"
-            try writeFile(file, data)
-            try cell.martlet("put", file, "/data")
+            try writeFile(cell.folder + "/data", data)
+            try cell.shell("mkdir tree; cp data tree; m put -r tree /")
             for server in 1...3 {
                 #expect(cell.damage("chunkserver-\(server)", data[70_000..<70_032]) >= 1)
             }
@@ -107,11 +106,18 @@ extension Cell {
                     return health.status == 2 && health.output.contains("DATA_LOST")
                         && health.output.contains("/data") && !health.output.contains("SET_")
                 }
+                try cell.expect("m chunkserver drain chunkserver-1", 9, "would stop the drain")
                 try cell.martlet("down", cell.path)
                 try cell.up()
             }
             #expect(try cell.attempt(["cat", "/data"]).status == 1)
-            try cell.martlet("put", "--force", file, "/data")
+            try cell.expect("m salvage /data data", 9, "add --force")
+            try cell.expect("m salvage /data rest", 3, "unreadable: bytes 65536-131071\n")
+            let block = 64 << 10
+            let rest = data[..<block] + [UInt8](repeating: 0, count: block) + data[(2 * block)...]
+            #expect(readBytes(cell.folder + "/rest") == Array(rest))
+            // The size, the time and both ends of the file are as in the source.
+            try cell.shell("m put -r --update tree /; m salvage /data whole; cmp data whole")
             #expect(try cell.martlet("verify", "/data").status == 0)
             try eventually("all is well") { try cell.attempt(["health"]).status == 0 }
         }
@@ -151,7 +157,11 @@ extension Cell {
             #expect(try cell.attempt(["set", "accept-loss", "999", "--yes"]).status == 8)
             #expect(try cell.attempt(["fsck"]).status == 4)
             try cell.martlet("set", "accept-loss", set, "--yes")
-            try cell.awaitCleanCheck(limit: 120)
+            try eventually("only the lost block is reported", limit: 120) {
+                let report = try cell.attempt(["fsck"]).output
+                return report.contains("/data: bytes 65536-131071 are lost")
+                    && !report.contains("FINDING")
+            }
             // Nothing is left to accept.
             #expect(try cell.attempt(["set", "accept-loss", set, "--yes"]).status == 9)
 
@@ -174,6 +184,7 @@ extension Cell {
             #expect(fsync(mounted) == 0)
             close(mounted)
             #expect(readBytes(path) == data[..<block] + fresh + data[(2 * block)...])
+            try cell.awaitCleanCheck(limit: 30)
             #expect(try cell.attempt(["verify", "/data"]).status == 0)
         }
     }
