@@ -72,7 +72,9 @@ package final class FileMetadata: Sendable {
         let mayGuess = node.inspect {
             $0.map.layers.mayGuess && !$0.attributes.flags.contains(.sparse)
         }
-        let guess = mayGuess ? ChainMap(guessing: chain) : nil
+        // A doubtful or lost layer fails its whole chunk, as the account says (L6).
+        let isSound = !chain.layout.sets.contains { $0.isDoubted || $0.configuration.isLost }
+        let guess = mayGuess && isSound ? ChainMap(guessing: chain) : nil
         if guess == nil, !chain.frozen.isEmpty {
             let surveyed = try layers.survey(chain, of: node.inode, index: index, deadline)
             (chain, stored) = (surveyed.chain, surveyed.stored)

@@ -225,7 +225,8 @@ public final class Cell: Sendable {
     ) throws(MartletError) {
         try options.validate()
         try connection.use { () throws(MartletError) in
-            try Upload(caller, options, progress).run(sources, to: target)
+            try Upload(caller, try options.heedingLosses(in: caller.fileSystem), progress).run(
+                sources, to: target)
         }
     }
 

@@ -19,9 +19,8 @@ struct StripeRebuilder {
     private let interim: ChunkLayer
     /// The blocks that were read for the present window.
     private var sources: ShardBlocks?
-    /// The worst fault of a row that was left out, and whether a row was stored as lost.
+    /// The worst fault of a row that was left out.
     private var fault: ShardFault?
-    private var hasLostRows = false
 
     private var data: DataPath { encoder.data }
     private var deadline: Deadline { Deadline(LayerWorker.stepTimeout, encoder.cancellation) }
@@ -60,10 +59,8 @@ struct StripeRebuilder {
         }
         let stored = try writer.finish(positions, manifest, deadline)
         if let fault { throw fault == .unavailable ? .timedOut : .io }
-        guard let stored, try encoder.submit(.moveStripe(stored)) == .done else { return .outdated }
-        // The parity beside a lost row is lost too. Only a new stripe protects all other blocks.
-        if hasLostRows { _ = try encoder.encode(layer.chunk) }
-        return .done
+        guard let stored else { return .outdated }
+        return try encoder.submit(.moveStripe(stored))
     }
 
     private func downCount(in stripe: Stripe) -> Int {
@@ -109,7 +106,6 @@ struct StripeRebuilder {
             guard let head = try recover(rows.prefix(half), in: position) else { return nil }
             return try recover(rows.dropFirst(half), in: position).map { head + $0 }
         case .failure(.givenUp)?:
-            hasLostRows = true
             return [
                 Extent(
                     lost: layer.chunk, block: UInt16(first), start: 0, length: UInt32(Limits.block))

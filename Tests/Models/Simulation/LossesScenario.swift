@@ -194,7 +194,7 @@ final class LossesScenario: CodedCell, Scenario, @unchecked Sendable {
         return failing
     }
 
-    private static func blocks(in account: [MartletAdmin.LostFile]) -> [InodeID: Set<Int>] {
+    private static func blocks(in account: [UnreadableFile]) -> [InodeID: Set<Int>] {
         Dictionary(
             uniqueKeysWithValues: account.map { file in
                 let blocks = file.spans.flatMap {
@@ -213,7 +213,7 @@ final class LossesScenario: CodedCell, Scenario, @unchecked Sendable {
 
     /// A deleted file can be read only after it is restored, which must not change its entry.
     private func checkAccount(by reader: Program) {
-        nonisolated(unsafe) var before: [MartletAdmin.LostFile] = []
+        nonisolated(unsafe) var before: [UnreadableFile] = []
         perform(admin) { [self] program in
             before = try program.lostFiles()
             let entries = try deletedFiles()
@@ -296,7 +296,7 @@ final class LossesScenario: CodedCell, Scenario, @unchecked Sendable {
         }
     }
 
-    private func remove(_ lost: [MartletAdmin.LostFile], _ program: Program) throws {
+    private func remove(_ lost: [UnreadableFile], _ program: Program) throws {
         if lost.contains(where: \.inode.isHistorical) { try removeSnapshots() }
         for directory in [root, .root] {
             for entry in try program.list(directory)

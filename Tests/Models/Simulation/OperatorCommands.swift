@@ -17,7 +17,7 @@ extension SimProgram {
     }
 
     /// The files that `martlet fsck` lists, once the leader has checked all.
-    func lostFiles() throws -> [LostFile] {
+    func lostFiles() throws -> [UnreadableFile] {
         let account = try LostFiles(commands, all: true, patience: .seconds(60))
         guard account.unchecked == 0 else { throw FileError.timedOut }
         return account.files

@@ -205,13 +205,13 @@ extension World {
         node.begin()
         note(4, node.place, Int(node.run)) { "\(node.name) starts, run \(node.run)" }
         hand(.start(node.disk.start()), to: node)
-        guard case .master = node.peer else { return }
         // An older program as leader would not know of newer formats.
-        hand(.connected(node.peer, version: node.release), to: node)
+        let isMaster = if case .master = node.peer { true } else { false }
+        if isMaster { hand(.connected(node.peer, version: node.release), to: node) }
         for other in nodes where other !== node {
             guard case .master = other.peer else { continue }
             hand(.connected(other.peer, version: other.release), to: node)
-            hand(.connected(node.peer, version: node.release), to: other)
+            if isMaster { hand(.connected(node.peer, version: node.release), to: other) }
         }
     }
 

@@ -7,9 +7,9 @@ import Wire
 
 package struct Acceptance {
     /// The chosen files whose reads fail. Not all of them have a doubtful range.
-    private let files: [LostFile]
+    private let files: [UnreadableFile]
 
-    private var doubtful: [LostFile] { files.filter { $0.has(.doubtful) } }
+    private var doubtful: [UnreadableFile] { files.filter { $0.has(.doubtful) } }
 
     /// Fails unless each path has a doubtful range. `patience` is as for `LostFiles.complete`.
     package init(_ paths: [RemotePath], _ admin: Admin, patience: Interval) throws(MartletError) {
@@ -32,8 +32,8 @@ package struct Acceptance {
     }
 
     /// The account has only one name of a file, so a live file is found by its inode.
-    private static func select(_ path: RemotePath, from files: [LostFile], _ admin: Admin)
-        throws(MartletError) -> [LostFile]
+    private static func select(_ path: RemotePath, from files: [UnreadableFile], _ admin: Admin)
+        throws(MartletError) -> [UnreadableFile]
     {
         let within = files.filter { $0.isWithin(path) || $0.wasWithin(path) }
         do throws(MartletError) {
@@ -69,7 +69,7 @@ package struct Acceptance {
     }
 }
 
-extension LostFile {
+extension UnreadableFile {
     /// Whether the file is in a snapshot, and was at or below the path when that was taken.
     fileprivate func wasWithin(_ directory: RemotePath) -> Bool {
         let names = names

@@ -24,8 +24,3 @@ extension LostFiles {
         }
     }
 }
-
-extension LostFile {
-    /// The components of its path.
-    package var names: [[UInt8]] { path.split(separator: UInt8(ascii: "/")).map(Array.init) }
-}

@@ -225,6 +225,7 @@ extension CellOverview {
         facts.sets.sort { $0.id < $1.id }
         facts.refusing = status.servers.filter(\.isUp).flatMap(\.disks).filter(\.refusesData)
             .map(\.disk)
+        facts.crowdedOut = Set(otherFiles.keys)
         let down = status.servers.filter { !$0.isUp }
         facts.isLeaderNew = operations.leading < patience
         facts.justDown = Set(down.filter { $0.silence < patience }.map(\.id))

@@ -5,7 +5,7 @@ import Platform
 package import Wire
 
 /// A live file, a deleted file or a file in a snapshot.
-package struct LostFile {
+package struct UnreadableFile {
     /// Adjacent ranges of one kind are joined.
     package struct Span {
         package fileprivate(set) var bytes: Range<UInt64>
@@ -27,9 +27,10 @@ package struct LostFile {
     /// Whether a read fails. Otherwise it only waits for disks.
     package var fails: Bool { has(.lost) || has(.doubtful) }
 
-    package func isWithin(_ directory: RemotePath) -> Bool {
-        path.split(separator: UInt8(ascii: "/")).map(Array.init).starts(with: directory.names)
-    }
+    /// The components of its path.
+    package var names: [[UInt8]] { path.split(separator: UInt8(ascii: "/")).map(Array.init) }
+
+    package func isWithin(_ directory: RemotePath) -> Bool { names.starts(with: directory.names) }
 
     /// Such as `lost: bytes 0-65535`.
     package var problem: String {
@@ -70,7 +71,7 @@ package struct LostFiles {
     private static let firstPages = 8
 
     /// The first files, unless all were requested.
-    package private(set) var files: [LostFile] = []
+    package private(set) var files: [UnreadableFile] = []
     /// The number of all files whose reads fail.
     package private(set) var count = 0
     /// An upper bound on the files that the leader has yet to check.
@@ -106,10 +107,11 @@ package struct LostFiles {
         for range in ranges {
             if files.last?.inode != range.inode {
                 files.append(
-                    LostFile(inode: range.inode, path: range.path, isDeleted: range.isDeleted))
+                    UnreadableFile(inode: range.inode, path: range.path, isDeleted: range.isDeleted)
+                )
             }
             let index = files.count - 1
-            var span = LostFile.Span(
+            var span = UnreadableFile.Span(
                 bytes: range.offset..<range.end, kind: range.kind, set: range.set)
             if let last = files[index].spans.last, last.kind == span.kind,
                 last.bytes.upperBound == range.offset
@@ -138,9 +140,9 @@ package struct LostFiles {
         return part
     }
 
-    package var failing: [LostFile] { files.filter(\.fails) }
+    package var failing: [UnreadableFile] { files.filter(\.fails) }
     /// The files whose reads wait for disks.
-    var waiting: [LostFile] { files.filter { $0.has(.unavailable) } }
+    var waiting: [UnreadableFile] { files.filter { $0.has(.unavailable) } }
     var isClean: Bool { files.isEmpty && count == 0 && unchecked == 0 }
 
     package var cause: String {
@@ -153,7 +155,7 @@ package struct LostFiles {
 
     /// The steps that end the finding. A partial list gets those for every kind of file.
     package var remedy: String {
-        func has(_ isWanted: (LostFile) -> Bool) -> Bool {
+        func has(_ isWanted: (UnreadableFile) -> Bool) -> Bool {
             count > failing.count || failing.contains(where: isWanted)
         }
         let hasLive = has { !$0.isDeleted && !$0.inode.isHistorical }

@@ -34,6 +34,8 @@ extension CellOverview {
     private static func isShort(_ disk: DiskReport, sharers: Int) -> Bool {
         let threshold: UInt64 = disk.capacity / 100 * UInt64(Limits.nearlyFullPercent)
         let free: UInt64 = disk.space.free / UInt64(sharers)
+        // Such a disk has only the room in its existing segments, however empty those are.
+        if free < disk.capacity / 20 { return true }
         return disk.used >= threshold && free <= max(disk.capacity / 2, UInt64(Limits.segment))
     }
 

@@ -121,7 +121,8 @@ package struct VerifyReport: Report {
     }
 
     private static func verify(
-        _ files: [File], _ admin: Admin, _ overview: CellOverview, _ lost: [InodeID: LostFile],
+        _ files: [File], _ admin: Admin, _ overview: CellOverview,
+        _ lost: [InodeID: UnreadableFile],
         _ progress: ToolProgress
     ) throws(MartletError) -> Tally {
         var tally = Tally(files: UInt64(files.count))

@@ -78,9 +78,8 @@ struct DrainCheck {
                 || PlacementPolicy.keepsHostsApart(disk.id, replacing: member, in: members, view)
             return (isApart ? 1 : 0, disk.medium == medium ? 1 : 0, disk.free)
         }
-        let roomy = allowed.filter { index in
-            let bytes = needed(on: targets[index].id)
-            return !targets[index].hasFailed && targets[index].free > bytes + bytes / 16
+        let roomy = allowed.filter {
+            !targets[$0].hasFailed && targets[$0].hasRoom(for: needed(on: targets[$0].id))
         }
         guard let best = roomy.max(by: { rank(targets[$0]) < rank(targets[$1]) }) else {
             throw refusal(

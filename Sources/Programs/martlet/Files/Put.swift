@@ -2,8 +2,6 @@
 
 import ArgumentParser
 import Base
-import Client
-import MartletAdmin
 import MartletKit
 
 struct Put: ParsableCommand {
@@ -34,26 +32,14 @@ struct Put: ParsableCommand {
             try LocalSource(named: $0.pathBytes, keepsLinks: transfer.recursive)
         }
         let display = TransferDisplay(transfer)
-        let admin = try cell.admin("put", forFiles: true, usesJournal: transfer.recursive)
-        try display.run(on: try CellOptions.open(admin, forTrees: transfer.recursive)) { cell in
+        try display.run(on: try cell.open("put", forTrees: transfer.recursive)) { cell in
             for path in paths.dropLast() where transfer.recursive {
                 try cell.requireNoNesting(of: try cell.path(ofMounted: path), in: target)
             }
             var options = transfer.options
             options.umask = UInt16(LocalFile.creationMask)
-            try noteLosses(admin, in: &options)
             try cell.upload(sources, to: target, options, display.progress)
         }
         try display.finish("put")
-    }
-
-    /// Keeps `--update` from skipping a target that lost data. Other uploads read what they skip.
-    /// A client key cannot see the account.
-    private func noteLosses(_ admin: Admin, in options: inout TransferOptions) throws {
-        guard options.recursive, options.update, admin.fileSystem.ownKey == nil else { return }
-        let losses = try LostFiles(admin, all: true, patience: .zero)
-        options.lostFiles = Set(losses.files.map(\.inode))
-        // While the account is incomplete, only reading a target shows that it is intact.
-        options.update = losses.unchecked == 0
     }
 }

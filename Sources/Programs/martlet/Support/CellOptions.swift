@@ -63,12 +63,7 @@ struct CellOptions: ParsableArguments {
     /// Connects for a file command. A command that works on trees uses delegations and leases, as a
     /// mount does; it must sync before it reports success.
     func open(_ label: String, forTrees: Bool = false) throws(MartletError) -> Cell {
-        try Self.open(try admin(label, forFiles: true, usesJournal: forTrees), forTrees: forTrees)
-    }
-
-    /// The same for a command that also asks the leader. Closes the connection if it fails.
-    static func open(_ admin: Admin, forTrees: Bool) throws(MartletError) -> Cell {
-        let fileSystem = admin.fileSystem
+        let fileSystem = try admin(label, forFiles: true, usesJournal: forTrees).fileSystem
         do throws(FileError) {
             try fileSystem.awaitJournal()
         } catch {

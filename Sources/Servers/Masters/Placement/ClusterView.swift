@@ -70,6 +70,8 @@ package struct ClusterView: Hashable, Sendable {
         package func has(_ wanted: Medium?) -> Bool { wanted == nil || wanted == medium }
         /// Bytes that are free.
         package var free: UInt64 { capacity > used ? capacity - used : 0 }
+        /// A copy never uses a disk's reserve, and needs some room for the records' headers.
+        package func hasRoom(for bytes: UInt64) -> Bool { free > bytes + bytes / 16 }
         /// Of the capacity, 0 to 100; a disk without capacity is full.
         package var usedPercent: Int {
             guard capacity > used else { return 100 }

@@ -111,6 +111,11 @@ package struct StripeManifest: Hashable, Sendable {
         }
     }
 
+    /// Whether a shard lacks a row on which the other shards' rows depend.
+    package func dependsOnAny(_ rows: [Int], in position: Int) -> Bool {
+        rows.contains { entry($0, in: position).map { $0.codec != .lost } ?? false }
+    }
+
     // MARK: The stored form
 
     package func extent(for position: Int, in shard: ChunkID) -> Extent {

@@ -28,6 +28,8 @@ package enum VolumeQuery: Hashable, Coded {
     case hiddenChunks([InodeID], from: UInt32)
     /// Asks for the verdicts on chunks of doubted sets, and has pending ones checked. -> verdicts
     case verdicts([LayoutChunk])
+    /// The live files within the key's directory that the account of lost data has. -> lostFiles
+    case lostFiles
 
     // The remaining queries require the cell key. A key that manages volumes may list volumes and
     // snapshots.
@@ -71,7 +73,7 @@ package enum VolumeQuery: Hashable, Coded {
     package var needsCellKey: Bool {
         switch self {
         case .snapshotDirectory, .space, .chain, .flushed, .deletedFiles, .spaceWait,
-            .listings, .stripe, .permissions, .hiddenChunks, .verdicts:
+            .listings, .stripe, .permissions, .hiddenChunks, .verdicts, .lostFiles:
             false
         default: true
         }
@@ -101,6 +103,7 @@ package enum VolumeQuery: Hashable, Coded {
         case .storage(let volumes): writer.put(tag: 35, volumes)
         case .undecodable(let first): writer.put(tag: 36, first)
         case .verdicts(let chunks): writer.put(tag: 43, chunks)
+        case .lostFiles: writer.write(45 as UInt8)
         case .permissions(let objects, let scope): writer.put(tag: 40, objects, scope)
         case .hiddenChunks(let files, let first): writer.put(tag: 41, files, first)
         case .parents(let snapshot, let inodes, let last):
@@ -139,6 +142,7 @@ package enum VolumeQuery: Hashable, Coded {
         case 42:
             self = try .parents(reader.get(), reader.get(atMost: Self.page), after: reader.get())
         case 43: self = try .verdicts(reader.get(atMost: Verdicts.limit))
+        case 45: self = .lostFiles
         // Tags 5 to 7 are retired.
         case let tag: throw .invalid(field: "volume query", value: UInt64(tag))
         }
@@ -179,6 +183,8 @@ package enum VolumeReply: Hashable, Coded {
     case hiddenChunks([ChunkID])
     /// One for each chunk of the query.
     case verdicts([ChunkVerdict])
+    /// Nil while the account is incomplete, or has more than `VolumeQuery.page` files.
+    case lostFiles([InodeID]?)
 
     package func encode(into writer: inout ByteWriter) {
         switch self {
@@ -187,6 +193,7 @@ package enum VolumeReply: Hashable, Coded {
         case .storage(let report) where report.supplement == .init(): writer.put(tag: 35, report)
         case .storage(let report): writer.put(tag: 44, WithSupplement(report))
         case .verdicts(let verdicts): writer.put(tag: 43, verdicts)
+        case .lostFiles(let files): writer.put(tag: 45, files)
         case .paths(let paths, let next): writer.put(tag: 36, paths, next)
         case .permissions(let permissions): writer.put(tag: 40, permissions)
         case .hiddenChunks(let chunks): writer.put(tag: 41, chunks)
@@ -244,6 +251,7 @@ package enum VolumeReply: Hashable, Coded {
         case 40: self = try .permissions(reader.get())
         case 41: self = try .hiddenChunks(reader.get())
         case 43: self = try .verdicts(reader.get())
+        case 45: self = try .lostFiles(reader.get())
         case 44: self = try .storage(WithSupplement<StorageReport>(from: &reader).value)
         case let tag: throw .invalid(field: "volume reply", value: UInt64(tag))
         }

@@ -286,11 +286,19 @@ extension Leader {
             return .sets(sets.compactMap { supervisor.cluster.servers.locate($0, context) })
         case .look(let files):
             return .outcome(.extended(revalidate(files: files, by: session, context)))
+        case .volume(.lostFiles):
+            let files =
+                inquiries.unchecked(context.metadata) > 0
+                ? nil : losses.liveFiles(supervisor, context)
+            return .volume(.lostFiles(files?.filter { context.metadata.reaches($0, session) }))
         case .volume(.verdicts(let chunks)):
             return .volume(.verdicts(inquiries.verdicts(on: chunks, context.metadata)))
         case .volume(let query):
             let key = context.metadata.keys.key(queued.address.key)
             let reply = try volumes.answer(query, by: session, key, &supervisor, context)
+            if case .volume(.jobs([], _)) = reply, let job = losses.takeEncoding(now: context.now) {
+                return .volume(.jobs([job], isSweeping: true))
+            }
             guard case .volume(.storage(var report)) = reply,
                 context.isOutdated(queued.address.peer)
             else { return reply }

@@ -25,6 +25,8 @@ struct ChainDamage {
     let prober: Prober
     /// The questions that have no answer.
     private(set) var open: [Prober.Question] = []
+    /// The stripes with rows that are given up. The blocks beside those have no parity (E22).
+    private(set) var weakened: [ChunkID] = []
 
     init(
         _ evidence: LossEvidence, _ cluster: LiveCluster, _ context: MasterContext, _ prober: Prober
@@ -140,6 +142,11 @@ struct ChainDamage {
                 ?? false
         }
         guard let manifest else { return blocks(without: stripe, isReadable) }
+        let isWeakened = running.contains {
+            evidence.marred.contains(shards[$0].set)
+                && manifest.dependsOnAny(facts[$0]?.unreadable.blocks ?? [], in: $0)
+        }
+        if isWeakened, !evidence.undecodable.contains(layer.set) { weakened.append(layer.chunk) }
         let map = manifest.blockMap
         return Blocks(
             stored: BlockSet(map.indices.filter { map[$0] > 0 }),

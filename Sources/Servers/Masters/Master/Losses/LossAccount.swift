@@ -21,6 +21,7 @@ struct LossAccount: Sendable {
         /// The hash of the examined versions; nil if a disk has not answered.
         let signature: Int?
         let ranges: [LostRange]
+        let weakened: [ChunkID]
 
         var fileCount: Int { Set(ranges.filter { $0.kind != .unavailable }.map(\.inode)).count }
     }
@@ -29,6 +30,8 @@ struct LossAccount: Sendable {
     private static let stride = 4_096
     private static let stepPause = Interval.milliseconds(10)
     private static let cyclePause = Interval.milliseconds(250)
+    /// The time after which an encoding that has failed is offered again.
+    private static let roundPause = Interval.seconds(10)
     /// A cursor has a slot above these bits, and the position of a range of that slot in them.
     private static let rangeBits: UInt64 = 24
 
@@ -42,6 +45,10 @@ struct LossAccount: Sendable {
     private var (fileCount, unansweredCount) = (0, 0)
     private var batch: [(slot: Int, versions: [FileVersion])] = []
     private var cycleCursor = 0
+    /// The slots with weakened stripes, the stripes that this round has yet to offer, and its end.
+    private var weakSlots: Set<Int> = []
+    private var encodings: [ChunkID] = []
+    private var nextRound = Instant.zero
     private var (nextStep, nextCycle) = (Instant.zero, Instant.zero)
 
     var wakeTime: Instant? {
@@ -113,7 +120,9 @@ struct LossAccount: Sendable {
             return 1
         }
         if isForced || findings[slot]?.signature != versions.hashValue {
-            for question in ranges(of: versions, cluster, context).open { prober.add(question) }
+            for question in ranges(of: versions, cluster, context).damage.open {
+                prober.add(question)
+            }
             batch.append((slot, versions))
         }
         return versions.reduce(1) { $0 + $1.chains.count }
@@ -122,7 +131,7 @@ struct LossAccount: Sendable {
     private func ranges(
         of versions: [FileVersion], _ cluster: LiveCluster, _ context: MasterContext
     )
-        -> (ranges: [LostRange], open: [Prober.Question])
+        -> (ranges: [LostRange], damage: ChainDamage)
     {
         var (damage, all) = (ChainDamage(evidence, cluster, context, prober), [LostRange]())
         for version in versions {
@@ -131,20 +140,21 @@ struct LossAccount: Sendable {
                 all.append(range)
             }
         }
-        return (all, damage.open)
+        return (all, damage)
     }
 
     private mutating func finishBatch(_ cluster: LiveCluster, _ context: MasterContext) {
         for (slot, versions) in exchange(&batch, with: []) {
-            let (found, open) = ranges(of: versions, cluster, context)
+            let (found, damage) = ranges(of: versions, cluster, context)
             // The deleted copy of a layer that has moved meanwhile would count as lost.
             let isValid =
-                open.isEmpty
+                damage.open.isEmpty
                 && self.versions(at: slot, context.metadata)?.map(\.chains)
                     == versions.map(\.chains)
             let finding = Finding(
                 key: slot, signature: isValid ? versions.hashValue : nil,
-                ranges: isValid ? found : findings[slot]?.ranges ?? [])
+                ranges: isValid ? found : findings[slot]?.ranges ?? [],
+                weakened: isValid ? damage.weakened : [])
             replace(slot, with: finding)
         }
     }
@@ -152,25 +162,51 @@ struct LossAccount: Sendable {
     private mutating func replace(_ slot: Int, with new: Finding?) {
         if let old = findings.remove(slot) {
             fileCount -= old.fileCount
+            weakSlots.remove(slot)
             if old.signature == nil { unansweredCount -= 1 }
         }
         guard let new else { return }
         findings.insert(new)
         fileCount += new.fileCount
+        if !new.weakened.isEmpty { weakSlots.insert(slot) }
         if new.signature == nil { unansweredCount += 1 }
     }
 
     // MARK: Queries
 
+    /// A new encoding gives parity to the blocks beside lost rows (E22).
+    mutating func takeEncoding(now: Instant) -> LayerJob? {
+        guard !weakSlots.isEmpty else { return nil }
+        if encodings.isEmpty, now >= nextRound {
+            encodings = Set(weakSlots.flatMap { findings[$0]?.weakened ?? [] }).sorted()
+        }
+        guard let layer = encodings.popLast() else { return nil }
+        nextRound = now + Self.roundPause
+        return .encode(layer)
+    }
+
+    private func unchecked(_ supervisor: Supervisor, _ context: MasterContext) -> Int {
+        let isDue =
+            isPassDue || evidence.isIncomplete || LossEvidence(supervisor, context) != evidence
+        return isDue
+            ? context.metadata.tree.inodeSlots.count
+            : unvisited.count + clones.count + batch.count + unansweredCount
+    }
+
+    /// The reply to `VolumeQuery.lostFiles`.
+    func liveFiles(_ supervisor: Supervisor, _ context: MasterContext) -> [InodeID]? {
+        guard findings.count <= VolumeQuery.page, unchecked(supervisor, context) == 0 else {
+            return nil
+        }
+        return findings.compactMap { $0.ranges.first { !$0.inode.isHistorical }?.inode }
+    }
+
     /// The first page has the cursor 0. A range disappears as soon as its file has given it up.
     func page(after cursor: UInt64, _ supervisor: Supervisor, _ context: MasterContext) -> LossPage
     {
         let state = context.metadata
-        let isDue = isPassDue || LossEvidence(supervisor, context) != evidence
-        let waiting = unvisited.count + clones.count + batch.count + unansweredCount
         var page = LossPage(
-            files: UInt64(fileCount),
-            unchecked: UInt64(isDue ? state.tree.inodeSlots.count : waiting))
+            files: UInt64(fileCount), unchecked: UInt64(unchecked(supervisor, context)))
         var (skipped, work) = (Int(cursor % (1 << Self.rangeBits)), 0)
         for finding in findings.elements(from: Int(cursor >> Self.rangeBits)) {
             let room = work < Self.stride ? LossPage.limit - page.ranges.count : 0

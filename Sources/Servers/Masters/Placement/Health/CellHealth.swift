@@ -101,6 +101,8 @@ package struct HealthFacts: Sendable {
     package var unknown: [SetID]
     /// Disks that refuse new data now.
     package var refusing: [DiskID] = []
+    /// Disks whose file systems other programs have filled.
+    package var crowdedOut: Set<DiskID> = []
     /// The files with a lost or a doubtful range.
     package var lostFiles = 0
     /// Masters whose disk has little space left.
@@ -286,7 +288,8 @@ package enum CellHealth {
             view.obstacle($0.id) == .isFull
         }.map(\.id)
         let nearly = present.filter {
-            $0.usedPercent >= Limits.nearlyFullPercent && view.obstacle($0.id) != .isFull
+            ($0.usedPercent >= Limits.nearlyFullPercent || facts.crowdedOut.contains($0.id))
+                && view.obstacle($0.id) != .isFull
         }.map(\.id)
         let usable = view.disks.filter { view.obstacle($0.id) == nil }
         // Those in maintenance come back.

@@ -11,32 +11,50 @@ package struct LossEvidence: Equatable, Sendable {
     package let marred: Set<SetID>
     /// The groups with too few sound columns.
     package let undecodable: Set<SetID>
-    /// The running disks of those sets and groups, with the damage that each has ever found.
-    private let damage: [DiskID: UInt64]
+    /// The leader has yet to learn whether some groups are undecodable.
+    package let isIncomplete: Bool
+    /// The members of those sets and groups. Their answers can change only with these values.
+    private let witnesses: [Witness]
     /// These rise with each set that is given up, and with each chunk that fails an inquiry.
     private let revisions: [Int]
 
-    package init() { (marred, undecodable, damage, revisions) = ([], [], [:], [0, 0]) }
+    private struct Witness: Equatable, Sendable {
+        let epoch: Epoch?
+        let lacksRecords: Bool?
+        /// The damage that its disk has ever found; nil if the disk is down.
+        let damage: UInt64?
+    }
+
+    package init() {
+        (marred, undecodable, isIncomplete, witnesses, revisions) = ([], [], false, [], [0, 0])
+    }
 
     package init(_ supervisor: Supervisor, _ context: MasterContext) {
         let (servers, state) = (supervisor.cluster.servers, context.metadata)
         // A new leader takes every column for missing until its disk has reported.
         let isEarly = context.now - servers.since < Limits.serverSilence
-        let groups = isEarly ? [] : supervisor.groups.undecodable
-        let stripes = state.tree.stripes
+        let (suspects, stripes) = (supervisor.groups.undecodable, state.tree.stripes)
+        let groups = isEarly ? [] : suspects
         let sets =
             supervisor.census.marred.flatMap {
                 [$0] + stripes.groups(listing: $0).flatMap(\.columns)
             }
             + groups.flatMap { stripes[$0]?.columns ?? [] }
-        var damage: [DiskID: UInt64] = [:]
-        for disk in sets.flatMap({ state.cluster.set($0)?.configuration.members ?? [] })
-        where damage[disk] == nil && servers.isUsable(disk, context) {
-            damage[disk] = context.disk(disk).flatMap(servers.diskReport)?.scrub.everDamaged
+        witnesses = sets.compactMap { supervisor.cluster.sets.state(of: $0, context) }.flatMap {
+            set in
+            set.configuration.members.map { disk in
+                let report = set.report(from: disk, context)
+                let record = servers.isUsable(disk, context) ? context.disk(disk) : nil
+                return Witness(
+                    epoch: report?.epoch, lacksRecords: report?.lacksRecords,
+                    damage: record.flatMap(servers.diskReport)?.scrub.everDamaged)
+            }
         }
         (marred, undecodable) = (Set(supervisor.census.marred), Set(groups))
-        let doubts = state.doubts.hasFailedChunks ? state.doubts.revision + 1 : 0
-        (self.damage, revisions) = (damage, [state.cluster.losses, doubts])
+        isIncomplete = groups.count < suspects.count
+        revisions = [
+            state.cluster.losses, state.doubts.hasFailedChunks ? state.doubts.revision + 1 : 0,
+        ]
     }
 }
 

@@ -33,7 +33,7 @@ extension SetState {
         return replica.epoch == record.configuration.epoch
             && replica.incarnation == record.incarnations[index]
             && replica.isServing == (replica.disk == record.configuration.primary)
-            && !replica.hasRot && !replica.hasDetail
+            && !replica.hasRot && !replica.hasLostBlocks && !replica.hasDetail
     }
 
     /// The report from the current incarnation of a disk.

@@ -101,11 +101,6 @@ extension GroupState.Column {
     }
 }
 
-extension ClusterView.Disk {
-    /// A shard never uses a disk's reserve, and needs some room for the records' headers.
-    func hasRoom(for bytes: UInt64) -> Bool { free > bytes + bytes / 16 }
-}
-
 extension LiveCluster {
     func columnSearch(for group: StripeGroup) -> ColumnSearch {
         views.columnSearch(for: group.groupClass)

@@ -121,6 +121,12 @@ extension DiskStore {
             if entry.isLost { scarred.insert(entry.block) }
             if rotten.contains(entry.number) { unreadable.insert(entry.block) }
         }
+        // A restarted backup learns only later that its last records are committed.
+        for entry in ledger(set)?.prepared ?? [] where rotten.contains(entry.record.number) {
+            if case .write(let extent) = entry.record.body, extent.chunk == chunk {
+                unreadable.insert(extent.block)
+            }
+        }
         for block in scarred.blocks where state?.entries(block).map(\.layer).showLoss == true {
             unreadable.insert(UInt16(block))
         }
