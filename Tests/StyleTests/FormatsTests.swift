@@ -17,8 +17,8 @@ func formatRows() throws {
         KeyListUpdate.fields.shape, KeyListRequest.fields.shape, KeySelection.fields.shape,
         KeyUse.fields.shape, GrayFaults.fields.shape, HostFacts.fields.shape,
         MasterVote.fields.shape,
-        LinkProbe.fields.shape, AuditRequest.fields.shape, AuditReply.fields.shape,
-        RestoreLosses.fields.shape, SetSummary.fields.shape, SetFault.fields.shape,
+        LinkProbe.fields.shape, ProbeRequest.fields.shape, ProbeReply.fields.shape,
+        LossPage.fields.shape, SetSummary.fields.shape, SetFault.fields.shape,
         LearnerProgress.fields.shape, SlowMember.fields.shape, MediumOrder.fields.shape,
     ]
     while let shape = waiting.popLast() {

@@ -225,6 +225,7 @@ final class FakeCell: Sendable {
     func view(_ set: SetID, _ state: FakeState) -> SetView {
         let epoch = state.faults.epoch?() ?? state.epochs[set] ?? Epoch(rawValue: 1)
         var view = views(epoch, set)
+        view.isDoubted = state.volume.lostLayer != nil
         for index in view.locations.indices {
             view.locations[index].isUp = state.faults.isDown?(index) != true
         }

@@ -15,6 +15,8 @@ struct FakeVolume {
     var recalls: [VolumeRecall] = []
     var stamps: [InodeID: BarrierNumber] = [:]
     var frozen: [InodeID: [ChunkLayer]] = [:]
+    /// While there is one, all sets are doubted (L2).
+    var lostLayer: ChunkID?
     /// Runs once, after the next query for a chain is answered.
     var afterChain: (@Sendable (inout FakeState) -> Void)?
     /// Writes that arrived without a lease, or for a frozen chunk.
@@ -123,6 +125,10 @@ extension FakeCell {
 
     func answer(_ query: VolumeQuery, _ state: inout FakeState) -> MetadataReply {
         if case .flushed = query { state.volume.confirmedFlushes += 1 }
+        if case .verdicts(let places) = query {
+            let lost = state.volume.lostLayer
+            return .volume(.verdicts(places.map { $0.chunk == lost ? .lost : .intact }))
+        }
         guard case .chain(let inode, let index) = query else { return .outcome(.done) }
         defer { exchange(&state.volume.afterChain, with: nil)?(&state) }
         return .volume(.chain(chain(of: inode, index, state)))

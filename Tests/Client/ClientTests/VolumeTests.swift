@@ -206,8 +206,8 @@ private final class Writer {
         }
         #expect(try writer.isIntact())
         writer.cell.state.withLock { state in
-            state.volume.frozen[inode]?[0].bounds.mustExist = true
             let lost = state.volume.frozen[inode]?[0].chunk
+            state.volume.lostLayer = lost
             state.blocks = state.blocks.filter { $0.key.chunk != lost }
         }
         #expect(throws: FileError.io) { try writer.isIntact() }

@@ -61,6 +61,12 @@ private let samples: [Command.Action] = {
         .confirmEnds([cut]), .checkpoint, .skipRestore(2), .correctDate(.latest),
         .createSet(members: [disk.id], primary: disk.id, goal: 1, medium: .hdd),
         .listAbsentDisks([DiskID(rawValue: 3)]),
+        .judge(
+            Verdicts(
+                asOf: Slot(rawValue: 3),
+                chunks: [
+                    JudgedChunk(place: LayoutChunk(chunk: cut.chunk, set: cut.set), verdict: .lost)
+                ], closed: [cut.set])),
         .freeLease(SessionID(rawValue: 3), VolumeID(rawValue: 4)),
         .freeLocks(SessionID(rawValue: 3)),
         .exemptSessions(conversion: 3, [SessionID(rawValue: 4)]),
@@ -86,6 +92,8 @@ private let operations: [Operation] = [
         primary: DiskID(rawValue: 8)),
     .abandonSet(SetID(rawValue: 6), Epoch(rawValue: 7), chunks: 2, on: DiskID(rawValue: 8)),
     .setMedium(DiskID(rawValue: 5), .hdd, isDetected: true),
+    .doubtSet(SetID(rawValue: 6), intactThrough: RecordNumber(rawValue: 7)),
+    .acceptFiles([InodeID(rawValue: 8)]),
     .auditSet(SetID(rawValue: 6)), .setRebalance(id: 7, .paused),
     .startBalancing(Rebalance(id: 7, bytesPerSecond: 8, moves: []), threshold: 9),
     .startRebalance(

@@ -16,7 +16,9 @@ struct JobLeader {
     }
 
     func inspector(_ tree: FileTree) -> ChainInspector {
-        ChainInspector(tree, cellGoal: cellGoal) { _ in .cell }
+        ChainInspector(tree, cellGoal: cellGoal, rules: Rules(format: Release.current.format)) {
+            _ in .cell
+        }
     }
 
     mutating func turn(_ tree: FileTree) {

@@ -202,8 +202,9 @@ private struct CodedVolume {
         #expect(coded.change(.freezeCold(file)) == .done)
         let layer = try #require(coded.base).chunk
         func wanted(goal: Redundancy) -> ErasureCode? {
-            ChainInspector(coded.volume.tree, cellGoal: goal) { _ in .cell }.wantedClass(of: layer)?
-                .code
+            let (tree, rules) = (coded.volume.tree, coded.cell.metadata.rules)
+            let inspector = ChainInspector(tree, cellGoal: goal, rules: rules) { _ in .cell }
+            return inspector.wantedClass(of: layer)?.code
         }
         #expect(wanted(goal: 3) == coded.code)
         #expect(coded.volume.snapshot("s") == .done)

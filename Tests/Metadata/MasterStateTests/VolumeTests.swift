@@ -207,7 +207,7 @@ func deletedFiles() throws {
             && volume.cell.metadata.events.all.last?.kind == .deletedPurgedEarly)
 }
 
-@Test("Only the receiver changes a mirror, and a restored dump knows which layers had content")
+@Test("Only the receiver changes a mirror, and a restored dump puts every layer in doubt")
 func mirrorsAndDumps() throws {
     var volume = VolumeCell()
     let file = volume.cell.create("f", in: volume.root, set: volume.cell.sets[0])
@@ -224,7 +224,7 @@ func mirrorsAndDumps() throws {
     var restored = volume.cell.metadata
     #expect(restored.startOver() == nil)
     let layers = try restored.tree.chain(of: file, index: 0).layers
-    #expect(layers.map(\.bounds.mustExist) == [true, true])
+    #expect(layers.map { restored.verdict(on: $0.place) } == [.pending, .pending])
     #expect(layers.allSatisfy { $0.bounds.truncation >= Limits.loadedTruncations })
     #expect(restored.tree.snapshots.all(of: volume.id).first?.identity != 7)
 }

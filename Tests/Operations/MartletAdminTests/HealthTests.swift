@@ -61,12 +61,12 @@ func mutes() throws {
     #expect(try HealthReport(cell.overview, UnaskedLeader()).level == .warning)
 }
 
-@Test("Files that a restore lost are critical")
+@Test("Lost files are critical")
 func lostFiles() throws {
-    let restore = RestoreDamage(files: [SampleCell.lostFile])
-    let report = try HealthReport(SampleCell().overview, UnaskedLeader(), restore: restore)
+    let losses = LostFiles(ranges: [SampleCell.lostRange])
+    let report = try HealthReport(SampleCell().overview, UnaskedLeader(), losses: losses)
     #expect(report.level == .critical && metric("DATA_LOST", report) == 2)
-    #expect(report.text.contains("1 file lost data: /lost"))
+    #expect(report.text.contains("1 file cannot be read in full: /lost"))
 }
 
 @Test("An unreachable cell has no quorum; any other failure is unknown")

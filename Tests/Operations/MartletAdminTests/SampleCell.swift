@@ -18,9 +18,12 @@ struct SampleCell {
     /// Servers that have the name and the address of another one.
     var places: [UInt64: UInt64] = [:]
 
-    static let lostFile = RestoreLoss(
-        inode: InodeID(rawValue: 5), path: Array("/lost".utf8), set: SetID(rawValue: 7), offset: 0,
-        length: 10, isCertain: true)
+    static var lostRange: LostRange {
+        var range = LostRange(
+            of: InodeID(rawValue: 5), in: SetID(rawValue: 7), offset: 0, length: 10, .lost)
+        range.path = Array("/lost".utf8)
+        return range
+    }
 
     static func address(_ number: UInt64) -> PeerAddress {
         PeerAddress(network: "host-\(number):7421", socket: "", machine: "host-\(number)")

@@ -6,12 +6,12 @@ import MartletKit
 import Testing
 import Wire
 
-@Test("The status is healthy unless a server is down or a restore lost files")
+@Test("The status is healthy unless a server is down or files are lost")
 func statusSummary() {
     #expect(StatusReport(SampleCell().overview).text.contains(": healthy, goal 3"))
     #expect(StatusReport(SampleCell(down: [4]).overview).text.contains(": degraded, goal 3"))
-    let restore = RestoreDamage(files: [SampleCell.lostFile])
-    let text = StatusReport(SampleCell().overview, restore: restore).text
+    let losses = LostFiles(ranges: [SampleCell.lostRange])
+    let text = StatusReport(SampleCell().overview, losses: losses).text
     #expect(text.contains(": degraded, goal 3") && text.contains("files that lost data: 1"))
 }
 

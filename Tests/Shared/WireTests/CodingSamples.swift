@@ -56,11 +56,12 @@ extension Samples {
         let volume = VolumeStorage(
             volume: name(), options: options(), effective: options(),
             codedBytes: number(), obstacle: flag() ? .tooFewDisks : nil)
-        let report = StorageReport(
+        var report = StorageReport(
             isEnabled: flag(), hosts: [[.ssd, .hdd], [.hdd]], countsServers: flag(), cellGoal: 3,
             deletions: DeletionProgress(
                 applied: name(), unpinned: name(), hasUnordered: flag(), lastOrder: number(),
                 oldestOrder: nil), volumes: [volume])
+        if flag() { report.supplement = .init(racks: [1, number()], misplaced: [name()]) }
         let jobs: [LayerJob] = [
             .freeze(name(), index: number()), .encode(chunk()),
             .rebuild(codedLayer(), into: codedLayer()),

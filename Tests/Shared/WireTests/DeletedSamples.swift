@@ -38,6 +38,7 @@ extension Samples {
             .volume(.permissions([SnapshotObject(name(), name: bytes())], scope)),
             .volume(.hiddenChunks([name(), name()], from: number())),
             .volume(.parents(name(), [name()], after: name())),
+            .volume(.verdicts([LayoutChunk(chunk: chunk(), set: name())])),
         ].map { MetadataQuery.read($0) }
     }
 
@@ -54,7 +55,7 @@ extension Samples {
             .volume(.spaceWait(seconds: number())), .volume(.shortfalls([shortfall], next: 7)),
             .volume(.listings([snapshotListing()], sets: [view()])),
             .volume(.permissions([nil, SnapshotPermission(rights: .read, isUnchanged: flag())])),
-            .volume(.hiddenChunks([chunk()])),
+            .volume(.hiddenChunks([chunk()])), .volume(.verdicts(ChunkVerdict.allCases)),
         ]
     }
 

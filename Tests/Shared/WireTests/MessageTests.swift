@@ -99,7 +99,7 @@ extension Samples {
             Sample(listed(ServerReport.self)), Sample(listed(ServerOrders.self)),
             Sample(listed(PathProbe.self)), Sample(listed(FaultNotice.self)),
             Sample(listed(LinkProbe.self)),
-            Sample(listed(AuditRequest.self)), Sample(listed(AuditReply.self)),
+            Sample(listed(ProbeRequest.self)), Sample(listed(ProbeReply.self)),
             Sample(ArchiveWrite(set: name(), epoch: name(), extents: [extent(), extent()])),
             Sample(ArchiveQuery.list),
             Sample(ArchiveQuery.read(LayoutChunk(chunk: chunk(), set: name()), block: number())),

@@ -73,12 +73,9 @@ struct Samples {
     private mutating func part(_ name: String) -> any Coded {
         switch name {
         case "address": address()
-        case "chunk probe":
-            ChunkProbe(set: self.name(), chunk: chunk(), length: number(), lostTruncations: 1..<5)
-        case "restore loss":
-            RestoreLoss(
-                inode: self.name(), path: bytes(), set: self.name(), offset: number(),
-                length: number(), isCertain: flag())
+        case "chunk probe": probe()
+        case "chunk facts": chunkFacts()
+        case "lost range": lostRange()
         case "configuration": configuration()
         case "cleaning": cleaning()
         case "cut order":
@@ -93,18 +90,24 @@ struct Samples {
         case "rebalance": rebalance()
         case "scrub progress": progress()
         case "scrub order": ScrubOrder(run: number(), isPaused: flag())
-        case "set report":
-            SetReport(
-                set: self.name(), disk: self.name(), epoch: self.name(),
-                members: list { $0.name() }, prepared: self.name(), hasRot: flag(),
-                isServing: flag(), stored: number(), chunks: number(),
-                learner: flag() ? listed(LearnerProgress.self) : nil, silent: list { $0.name() },
-                slow: list { $0.listed(SlowMember.self) }, lacksRecords: flag())
+        case "set report": setReport()
         case "set view": view()
         case "time": time()
         default: preconditionFailure("no sample of \(name)")
         }
     }
+
+    private mutating func setReport() -> SetReport {
+        var report = SetReport(
+            set: name(), disk: name(), epoch: name(),
+            members: list { $0.name() }, prepared: name(), hasRot: flag(),
+            isServing: flag(), stored: number(), chunks: number(),
+            learner: flag() ? listed(LearnerProgress.self) : nil, silent: list { $0.name() },
+            slow: list { $0.listed(SlowMember.self) }, lacksRecords: flag())
+        report.hasLostBlocks = flag()
+        return report
+    }
+
     mutating func location() -> DiskLocation {
         DiskLocation(disk: name(), server: name(), address: address(), isUp: flag())
     }
@@ -152,9 +155,9 @@ struct Samples {
             members: members)
     }
     mutating func view() -> SetView {
-        SetView(
-            configuration: configuration(),
-            locations: list { $0.location() })
+        var view = SetView(configuration: configuration(), locations: list { $0.location() })
+        view.isDoubted = flag()
+        return view
     }
     mutating func cuts() -> [Cut] {
         list(Limits.cuts) { Cut(truncation: $0.number(), size: $0.number()) }
@@ -285,7 +288,7 @@ extension Samples {
             .checkpoint(since: name()), .part(mark(), name(), offset: number()),
             .clients(after: name()), .facts, .events(after: number()), .cell(.diagnostics),
             .cell(.clients(after: name())), .cell(.grayFaults),
-            .cell(.space), .cell(.hosts), .cell(.master), .cell(.restoreLosses(after: number())),
+            .cell(.space), .cell(.hosts), .cell(.master), .cell(.losses(after: number())),
             .cell(.summary), .cell(.faults(after: name())),
             .cell(.sets(.named(list { $0.name() }), after: name())),
             .cell(.sets(.disk(name()), after: name())), .cell(.sets(.irregular, after: name())),
@@ -412,7 +415,7 @@ extension Samples {
     }
     private mutating func version6Replies() -> [MetadataReply] {
         [
-            .cell(.restoreLosses(listed(RestoreLosses.self))),
+            .cell(.losses(listed(LossPage.self))),
             .cell(.summary(listed(SetSummary.self))),
             .cell(.sets(list { $0.listed(SetStatus.self) }, next: flag() ? name() : nil)),
             .cell(.grayFaults(listed(GrayFaults.self))), .cell(.space(SpaceFacts())),

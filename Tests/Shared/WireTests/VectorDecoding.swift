@@ -13,7 +13,8 @@ struct VectorCoding {
         [
             "request": request, "reply": message(MetadataReply.self),
             "report": message(ServerReport.self), "orders": message(ServerOrders.self),
-            "audit": message(AuditRequest.self), "keys": message(KeyReport.self),
+            "probe": message(ProbeRequest.self), "facts": message(ProbeReply.self),
+            "keys": message(KeyReport.self),
             "receipt": message(VolumeReceipt.self),
             "archive": message(ArchiveReply.self),
             "keyupdate": message(KeyListUpdate.self), "keyrequest": message(KeyListRequest.self),
@@ -66,8 +67,22 @@ struct VectorCoding {
                 set.minMembers |= 8
                 value = set
             }
+            // The same holds for the bit that became `isDoubted`.
+            if var view = value as? SetView, view.isDoubted {
+                view.number = RecordNumber(rawValue: view.number.rawValue | 1 << 62)
+                value = view
+            }
+            // Protocol 8 has a flag at the end of each of these.
+            if let bounds = value as? LayerBounds {
+                return leaves((bounds.truncation, bounds.length, bounds.isFrozen, false))
+            }
+            if let range = value as? LostRange {
+                let place = (range.inode, range.path, range.set, range.offset, range.length)
+                return leaves((place, range.kind == .lost))
+            }
             let children = Mirror(reflecting: value).children.filter {
-                !(value is SetConfiguration && $0.label == "isLost") && $0.label != "isMediumFixed"
+                !(value is SetConfiguration && $0.label == "isLost")
+                    && !["isMediumFixed", "isDoubted", "hasLostBlocks"].contains($0.label)
                     && !($0.value is ColdBarriers || $0.value as? StripeID == StripeID.none)
             }
             guard children.isEmpty else { return children.flatMap { leaves($0.value) } }

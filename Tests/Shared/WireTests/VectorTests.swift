@@ -23,7 +23,10 @@ func recordedVectors() throws {
         let decoded = try coding.decode(&reader)
         let name: Comment = "\(row[0]) \(row[1])"
         #expect(reader.remaining == 0, name)
-        #expect(decoded.bytes == bytes, name)
+        // The last layer of this vector has the flag that protocol 9 ignores and clears.
+        var expected = bytes
+        if row[1].hasSuffix(".retiredFlag") { expected[bytes.count - 2] = 0 }
+        #expect(decoded.bytes == expected, name)
         #expect(VectorCoding.valueDigest(decoded.value) == row[2], name)
         #expect(coding.verdictDigest(bytes) == row[3], name)
     }

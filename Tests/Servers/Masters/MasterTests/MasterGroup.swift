@@ -42,6 +42,8 @@ struct FakeServer {
     var used: UInt64 = 1 << 30
     var flushTime: UInt32 = 0
     var medium = Medium.ssd
+    /// Its answer to a probe of any chunk. With nil, it does not answer.
+    var presence: ChunkPresence?
 
     /// How many disks it had before this one.
     var replaced: UInt64 = 0
@@ -368,6 +370,7 @@ final class MasterGroup {
                 if notice.wantsReceipt { confirm(notice.lastBarrier, by: server, to: index) }
             }
             if let probe = try? PathProbe(frame) { answer(probe, from: index) }
+            if let request = try? ProbeRequest(frame) { answer(request, by: server, to: index) }
             if let order = try? MediumOrder(frame),
                 let place = servers.firstIndex(where: { $0.disk == order.disk })
             {
@@ -401,6 +404,16 @@ final class MasterGroup {
         for master in probe.step == .echo ? [index] : Array(cores.indices) {
             post(from: .server(probe.server), to: master, next.frame())
         }
+    }
+
+    private func answer(_ request: ProbeRequest, by server: ServerID, to index: Int) {
+        guard let presence = servers.first(where: { $0.id == server && $0.isUp })?.presence else {
+            return
+        }
+        let facts = request.probes.map { _ in ChunkFacts(presence) }
+        post(
+            from: .server(server), to: index,
+            ProbeReply(probes: request.probes, facts: facts).frame())
     }
 
     private func confirm(_ barrier: Timestamp, by server: ServerID, to index: Int) {

@@ -126,8 +126,7 @@ import Testing
         // Lost data is critical at once.
         down = facts()
         down.isLeaderNew = true
-        down.lostBlocks = 1
-        down.lostOn = [disk(2), disk(1)]
+        down.lostFiles = 1
         #expect(CellHealth.findings(down).map(\.code) == [.dataLost])
         #expect(severities(down) == [.critical])
     }

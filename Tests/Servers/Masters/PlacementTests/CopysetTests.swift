@@ -242,7 +242,7 @@ func fatalTriples() throws {
             let first = view.disks[number % ids.count].id
             let found = search.group(including: first, random: &random) { _ in true }
             let disks = try #require(found).sorted()
-            #expect(search.crowding(of: disks) == 1)
+            #expect(search.crowding(of: disks) == .none)
             for mask in 0..<64 where mask.nonzeroBitCount == 3 {
                 triples.insert(disks.indices.filter { mask >> $0 & 1 == 1 }.map { disks[$0] })
             }
