@@ -208,6 +208,26 @@ private struct CodedLayer {
         #expect(layer.recover(0..<1, of: 0, order: order) == .failed(.damaged))
     }
 
+    @Test("A block is lost if it is given up, or if neither its shard nor k others have its row")
+    func lostBlocks() throws {
+        var blocks = fullBlocks(8)
+        let full = try CodedLayer(usual, blocks).manifest
+        #expect(full.lostBlocks { position, _ in ![0, 4].contains(position) }.isEmpty)
+        #expect(full.lostBlocks { position, _ in ![0, 1, 4].contains(position) } == [0, 1, 2, 3])
+        #expect(
+            full.lostBlocks { position, row in row == 0 || ![0, 2, 5].contains(position) } == [
+                1, 5,
+            ])
+        // A hole needs no disk, so it always counts as a source.
+        let short = try CodedLayer(usual, fullBlocks(1)).manifest
+        #expect(short.lostBlocks { position, _ in position == 5 }.isEmpty)
+        #expect(short.lostBlocks { _, _ in false } == [0])
+        blocks[3] = Extent(
+            lost: ChunkID(inode: .root, index: 0, version: 0), block: 3, start: 0,
+            length: UInt32(Limits.block))
+        #expect(try CodedLayer(usual, blocks).manifest.lostBlocks { _, _ in true } == [3])
+    }
+
     @Test("The sources of one lost shard yield a second one without further reads")
     func sharedSources() throws {
         let (layer, order) = (try CodedLayer(usual, fullBlocks(8)), [1, 2, 3, 5])
