@@ -9,8 +9,8 @@
 //  3. A damaged block fails the job. Only a block that an operator has given up is copied as lost.
 //  4. An empty layer may have been deleted with its whole chain, which a reader may still use. The
 //     masters then confirm the target before any fill. An empty target is filled only while its set
-//     would remember a later deletion. An empty lower layer may have become a stripe, so the masters
-//     confirm it too.
+//     would remember a later deletion. An empty lower layer may have become a stripe, so the
+//     masters confirm it too.
 //  5. A stripe never changes. A merge into one is a new encoding, and a later job bypasses (E20).
 
 import Base
@@ -113,7 +113,8 @@ struct LayerMerger: Sendable {
             guard let map = try data.layers.blockMaps(of: [layers[position]], deadline)?[0] else {
                 return nil
             }
-            // The blocks of a lower layer must not pass one whose replicas have made way for a stripe.
+            // The blocks of a lower layer must not pass one whose replicas have made way for a
+            // stripe.
             if map.isEmpty, position > 0, position < layers.count - 1,
                 try !data.layers.stripes.isInUse(layers[position], deadline)
             {

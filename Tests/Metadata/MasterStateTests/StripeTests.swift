@@ -16,8 +16,8 @@ private struct CodedVolume {
     }
     var base: ChunkLayer? { try? volume.tree.chain(of: file, index: 0).layers.last }
 
-    init() {
-        volume.cell.expect(.done, .raise(format: 5))
+    init(_ release: Release = .previous) {
+        volume.cell.expect(.done, .raise(format: release.format))
         for (number, host) in [(4, "a"), (5, "b"), (6, "c"), (7, "a")] as [(UInt64, String)] {
             let server = ServerID(rawValue: number)
             let address = PeerAddress(
@@ -38,6 +38,12 @@ private struct CodedVolume {
     }
 
     mutating func change(_ change: VolumeChange) -> Outcome { cell.change(.volume(change)) }
+
+    /// What a new leader offers.
+    func jobs(goal: Redundancy = 3) -> [LayerJob] {
+        var leader = JobLeader(cellGoal: goal, rules: cell.metadata.rules)
+        return leader.drain(volume.tree)
+    }
 
     mutating func passColdBarriers(_ count: Int) {
         for _ in 0..<count {
@@ -60,10 +66,10 @@ private struct CodedVolume {
             .changeEpoch(next, incarnations: next.members.map { _ in Incarnation(rawValue: 1) }))
     }
 
-    mutating func begin(in group: SetID) throws -> StoredStripe {
+    mutating func begin(in group: SetID, layer: ChunkID? = nil) throws -> StoredStripe {
         passColdBarriers(2)
         #expect(change(.freezeCold(file)) == .done)
-        let layer = try #require(base).chunk
+        let layer = try #require(layer ?? base?.chunk)
         guard case .encoding(_, let target) = change(.beginEncoding(layer, group: group)),
             let stripe = target.stripe
         else { throw FileError.io }
@@ -202,9 +208,7 @@ private struct CodedVolume {
         #expect(coded.change(.freezeCold(file)) == .done)
         let layer = try #require(coded.base).chunk
         func wanted(goal: Redundancy) -> ErasureCode? {
-            let (tree, rules) = (coded.volume.tree, coded.cell.metadata.rules)
-            let inspector = ChainInspector(tree, cellGoal: goal, rules: rules) { _ in .cell }
-            return inspector.wantedClass(of: layer)?.code
+            JobLeader(cellGoal: goal).inspector(coded.volume.tree).wantedClass(of: layer)?.code
         }
         #expect(wanted(goal: 3) == coded.code)
         #expect(coded.volume.snapshot("s") == .done)
@@ -223,6 +227,68 @@ private struct CodedVolume {
         let (id, options) = (coded.volume.id, StorageOptions(code: coded.code, coldMedia: .hdd))
         #expect(coded.change(.setStorage(id, options)) == .done)
         #expect(JobLeader.allJobs(in: coded.volume.tree) == [.encode(layer)])
+    }
+
+    @Test("A small chunk is coded if the code survives more losses than the goal (E21)")
+    func smallChunks() throws {
+        for release in [Release.previous, .current] {
+            var coded = CodedVolume(release)
+            let (root, set) = (coded.volume.root, coded.cell.sets[0])
+            let small = coded.cell.create("small", in: root, set: set)
+            coded.cell.extend(small, to: 100)
+            coded.passColdBarriers(2)
+            let freeze = LayerJob.freeze(small, index: 0)
+            #expect(!coded.jobs(goal: 2).contains(freeze))
+            #expect(coded.jobs(goal: 1).contains(freeze) == release.rules.isUpgraded)
+            #expect((coded.change(.freezeCold(small)) == .done) == release.rules.isUpgraded)
+            let encode = LayerJob.encode(
+                try #require(coded.volume.tree.layers(of: small).last).chunk)
+            #expect(!coded.jobs(goal: 2).contains(encode))
+            #expect(coded.jobs(goal: 1).contains(encode) == release.rules.isUpgraded)
+        }
+    }
+
+    @Test("A layer that two clones share is coded after the removal of their original (E4)")
+    func orphanedClones() throws {
+        var coded = CodedVolume(.current)
+        let (file, root) = (coded.file, coded.volume.root)
+        coded.passColdBarriers(2)
+        #expect(coded.change(.freezeCold(file)) == .done)
+        let layer = try #require(coded.base).chunk
+        #expect(coded.volume.snapshot("s") == .done)
+        let snapshot = try #require(coded.volume.tree.snapshots.all(of: coded.volume.id).last).id
+        let clones = ["c", "d"].map {
+            CloneItem(file.inSnapshot(snapshot), .create, root, name: [UInt8](name: $0))
+        }
+        coded.cell.succeeds(.volume(.clone(clones)))
+        coded.cell.succeeds(.volume(.removeSnapshot(snapshot)))
+        coded.volume.settle()
+        _ = coded.cell.unlink("f", in: root)
+        #expect(coded.cell.attributes(file) == nil)
+        #expect(coded.jobs(goal: 2) == [.encode(layer)])
+    }
+
+    @Test("An overlay over a stripe is offered for a merge, and once it is cold for a code (E20)")
+    func overlay() throws {
+        var coded = CodedVolume(.current)
+        let stored = try coded.encode()
+        let (file, set) = (coded.file, coded.cell.sets[1])
+        _ = coded.change(.overlay(file, index: 0, set: set))
+        let top = try #require(coded.volume.tree.layers(of: file).first).chunk
+        func merges(_ jobs: [LayerJob]) -> [[ChunkID]] {
+            jobs.compactMap {
+                if case .merge(let layers, _) = $0 { layers.map(\.chunk) } else { nil }
+            }
+        }
+        #expect(merges(coded.jobs()) == [[top, stored.layer]] && coded.jobs().count == 1)
+        coded.passColdBarriers(2)
+        #expect(coded.jobs() == [.freeze(file, index: 0)])
+        let upper = try coded.begin(in: stored.group, layer: top)
+        #expect(merges(coded.jobs()) == [[top, stored.layer]] && coded.jobs().last == .encode(top))
+        #expect(coded.change(.finishEncoding(upper)) == .done)
+        let stripes = coded.volume.tree.layers(of: file).map { $0.stripe?.id }
+        #expect(stripes == [upper.stripe, stored.stripe])
+        #expect(try decode(encode(coded.cell.metadata)).digest() == coded.cell.metadata.digest())
     }
 
     @Test("A stripe returns to replicas only while they have room")

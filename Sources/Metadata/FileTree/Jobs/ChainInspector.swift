@@ -125,8 +125,8 @@ package struct ChainInspector {
     }
 
     /// Whether a live chunk must be flattened for the sake of one of its layers. A shared layer
-    /// with enough redundancy stays, because a copy would only use more space. A stripe whose volume
-    /// has given up its code does not stay.
+    /// with enough redundancy stays, because a copy would only use more space. A stripe whose
+    /// volume has given up its code does not stay.
     private func isMisplaced(_ chunk: FrozenChunk, isShared: Bool, in volume: VolumeID) -> Bool {
         let (fixed, wanted) = (tree.volumes.setClass(of: volume), tree.volumes.code(of: volume))
         if encoding(of: chunk)?.target != nil { return false }
@@ -185,7 +185,8 @@ package struct ChainInspector {
         guard record.links > 0 else { return work }
         if isCold {
             let (groups, length) = (tree.volumes.storage(of: record.volume).groupClass, work.length)
-            // A chain gets its other jobs only after the freeze, which must therefore not wait for room.
+            // A chain gets its other jobs only after the freeze, which must therefore not wait for
+            // room.
             if base == nil { work.target = groups.map { .groups($0, length: length) } }
             (work.jobs, work.isMoving) = ([.freeze(file, index: index)], true)
             return work

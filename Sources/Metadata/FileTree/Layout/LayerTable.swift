@@ -314,7 +314,8 @@ package struct LayerTable: Sendable {
         guard let link,
             below.map({ $0.chunk.key }) == bypass.skipped + (bypass.next.map { [$0] } ?? [])
         else { return false }
-        // The worker may have read or filled the deleted replicas of a layer that is now a stripe (E12).
+        // The worker may have read or filled the deleted replicas of a layer that is now a stripe
+        // (E12).
         if !isLive, let target = frozen[bypass.target], target.stripe != .none,
             target.set != bypass.number.set
         {

@@ -69,7 +69,8 @@ package struct AdoptionCheck {
             let advice =
                 "the chunk servers hold newer metadata than the restored dump, up to "
                 + "\(Amounts.time(found.state.date)). To keep those changes, stop the masters, run "
-                + "martlet meta recover FILE SERVER... --archive \(found.archive), and load that file"
+                + "martlet meta recover FILE SERVER... --archive \(found.archive), and load "
+                + "that file"
             guard isAdopted else {
                 throw refusal(advice + ". To give them up, add --ignore-archive")
             }

@@ -66,7 +66,8 @@ struct HealthText {
             return "new data cannot be placed: \(disks) it"
         case .tooFewPlaces where !finding.servers.isEmpty:
             return
-                "only \(finding.count) hosts accept new data, so replicas share a host; these servers "
+                "only \(finding.count) hosts accept new data, so replicas share a host; "
+                + "these servers "
                 + "run on the same ones: \(who)"
         case .tooFewPlaces:
             return

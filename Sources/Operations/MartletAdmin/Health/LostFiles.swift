@@ -165,9 +165,9 @@ package struct LostFiles {
         }
         if hasLive {
             steps.append(
-                "replace each file from a backup (martlet put), or copy what is left (martlet salvage "
-                    + "PATH FILE) and remove it; in a mirror, run martlet volume replicate at its source"
-            )
+                "replace each file from a backup (martlet put), or copy what is left (martlet "
+                    + "salvage PATH FILE) and remove it; in a mirror, run martlet volume "
+                    + "replicate at its source")
         }
         if has({ $0.inode.isHistorical }) {
             steps.append("remove the snapshots that have such files (martlet snapshot remove)")

@@ -38,7 +38,9 @@ package struct CodeChoice {
         let racks = cell.supplement.racks
         let all = cell.hosts.map { $0.count { groups.medium ?? $0 == $0 } }
         let racked = code.mostShards(onOneOf: all, inRacks: racks)
-        (self.most, survivesRack) = (racked ?? most, Set(racks).count > 1 ? racked != nil : nil)
+        (self.most, survivesRack) = (
+            racked ?? most, Set(racks).subtracting([0]).count > 1 ? racked != nil : nil
+        )
     }
 
     package func check(key: ClientKey?) throws(MartletError) {

@@ -204,8 +204,8 @@ struct MetaAdopt: ParsableCommand {
             Run this command when every chunk server of the cell is up and no master from before \
             the restore is running. A replica set comes online when all disks have reported and \
             all of its replicas are present; the command waits for that. The adoption continues if \
-            this command is interrupted. Exits with 9 if the chunk servers hold newer metadata than \
-            the dump, or if one of them does not answer.
+            this command is interrupted. Exits with 9 if the chunk servers hold newer metadata \
+            than the dump, or if one of them does not answer.
             """)
 
     @Flag(help: "Treat servers that are down as lost, and adopt every set with a replica left.")

@@ -126,13 +126,37 @@ extension MasterGroup {
     func misplaced() throws {
         let group = MasterGroup(masters: 1, servers: 4)
         for index in 0..<3 { group.servers[index].machine = "shared" }
+        // The leader's moves must not finish during the comparison.
+        for index in 0..<3 { group.servers[index].finishesFills = false }
         group.servers[3].isUp = false
         group.run(milliseconds: 11_000)
         #expect(try group.checkCensus().isEmpty && group.select(.irregular).ids.isEmpty)
         group.servers[3].isUp = true
         #expect(group.run { $0.status()?.servers.count(where: \.isUp) == 4 })
-        group.run(milliseconds: 60)
+        group.run(milliseconds: 1_000)
         #expect(try group.checkCensus().contains(.misplaced))
+    }
+
+    @Test("The leader moves a misplaced replica to a new host by itself, and only one (C33)")
+    func misplacedReplicaMoves() throws {
+        let group = MasterGroup(masters: 1, servers: 4)
+        for index in 0..<3 { group.servers[index].machine = "shared" }
+        group.servers[3].isUp = false
+        group.run(milliseconds: 11_000)
+        group.store(1 << 20)
+        let (sets, disk) = (Set(group.wholeMap().map(\.id)), group.servers[3].disk)
+        func configurations() -> [SetConfiguration] {
+            group.wholeMap().map(\.configuration).filter { sets.contains($0.set) }
+        }
+        try #require(!sets.isEmpty)
+        group.servers[3].isUp = true
+        let haveMoved = group.run { _ in
+            configurations().allSatisfy { $0.members.count == 3 && $0.members.contains(disk) }
+        }
+        #expect(haveMoved)
+        let members = configurations().map(\.members)
+        group.run(milliseconds: 3_000)
+        #expect(configurations().map(\.members) == members)
     }
 
     @Test("Named sets arrive in one request, without unknown ones or duplicates")

@@ -68,6 +68,22 @@ private func folder(_ dump: MetadataDump, _ index: Int) -> MemoryDisk {
     return disk
 }
 
+extension MasterGroup {
+    /// New masters that start from a dump of this cell, with its chunk servers.
+    func restored() throws -> MasterGroup {
+        let bytes = MasterTests.written(self)
+        var dump = try read(try #require(bytes))
+        try dump.startOver()
+        let group = MasterGroup(masters: 3, segmentSize: 64 << 10)
+        group.servers = servers
+        for index in servers.indices {
+            (group.servers[index].views, group.servers[index].target) = ([:], 0)
+        }
+        group.start(on: (0..<3).map { folder(dump, $0) })
+        return group
+    }
+}
+
 /// A cell with 100 files, and its dump.
 private func filled() throws -> (group: MasterGroup, session: SessionID, bytes: [UInt8]) {
     let group = MasterGroup(masters: 3, servers: 3, segmentSize: 64 << 10, trashTime: .zero)

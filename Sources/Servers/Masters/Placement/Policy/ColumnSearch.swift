@@ -3,8 +3,8 @@
 // Invariants:
 //  1. No disk gets two columns of a group, and no host more than the code can lose.
 //  2. A column goes to its medium if it can (E18). It then avoids a rack that has as many columns
-//     as the code can lose, if the cell's racks can hold a stripe in that way (E19). It then goes to
-//     the host, and to the rack, that has the fewest of the group's columns.
+//     as the code can lose, if the cell's racks can hold a stripe in that way (E19). It then goes
+//     to the host, and to the rack, that has the fewest of the group's columns.
 
 package import Base
 

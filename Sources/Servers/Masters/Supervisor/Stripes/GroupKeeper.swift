@@ -258,8 +258,8 @@ package struct GroupKeeper: Sendable {
             }, isPreferred: rebuilds.isFree)
     }
 
-    /// Moves a column off a crowded host or rack, so that a cell that grows gains tolerance. Returns
-    /// the column if a better place exists.
+    /// Moves a column off a crowded host or rack, so that a cell that grows gains tolerance.
+    /// Returns the column if a better place exists.
     private mutating func spread(
         _ state: GroupState, _ cluster: LiveCluster, _ context: inout MasterContext
     ) -> SetID? {
