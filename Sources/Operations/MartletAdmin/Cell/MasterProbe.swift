@@ -116,6 +116,9 @@ extension MartletError {
         }
         message = ([message, masters.diagnosis.summary] + masters.lines).joined(separator: "\n")
         quorumRemedy = masters.diagnosis.remedy
+        if masters.up.contains(where: { $0.leader == $0.id }) {
+            message += "\na restored cell serves client keys only after martlet meta adopt"
+        }
         if masters.hasSilentListener {
             message +=
                 "\na silent master accepts TCP connections: it hangs, or large packets are "

@@ -108,8 +108,9 @@ package struct FsckReport: Report {
 
     package func text(_ show: NameStyle) -> String {
         let trash = Self.trash(overview)
-        let files = losses.files.map {
-            "\($0.fails ? "lost" : "shards")  \(show($0.name)): \($0.problem)\n"
+        let files = losses.files.map { file in
+            let label = file.has(.lost) ? "lost" : file.fails ? "doubtful" : "shards"
+            return "\(label)  \(show(file.name)): \(file.problem)\n"
         }
         let advice = losses.count == 0 ? [] : ["next: \(losses.remedy)\n"]
         let summary =

@@ -187,8 +187,7 @@ struct HealthText {
         case .diskWorn:
             return "replace \(disk): martlet chunkserver list shows the progress of the drain"
         case .diskFailed: return nextForFailedDisk(of: server(finding.servers.first))
-        case .diskNearlyFull:
-            return "add a chunk server, then run martlet rebalance plan"
+        case .diskNearlyFull: return "add a chunk server, then run martlet rebalance plan"
         case .setUnderReplicated, .copyIncomplete, .copyingBlocked:
             return "martlet explain \(set)"
         case .copiesMisplaced: return StorageHealth(overview).misplacement(of: finding.sets).next

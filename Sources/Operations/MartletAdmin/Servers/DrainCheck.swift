@@ -42,7 +42,7 @@ struct DrainCheck {
 
     var warnings: [String] {
         changes.map { medium, bytes in
-            "about \(Amounts.human(bytes)) will change their medium to \(medium), because no "
+            "at least \(Amounts.human(bytes)) will change their medium to \(medium), because no "
                 + "suitable disk of their own medium has room. Data of a volume that asks for a "
                 + "medium moves back when such a disk is available"
         }.sorted()

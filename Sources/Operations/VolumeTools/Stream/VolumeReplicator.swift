@@ -176,7 +176,12 @@ package struct VolumeReplicator {
                 let held = before.filter { $0.holds.contains(tag) }
                 do { try hold(only: held) } catch { Warnings.report("a hold remains: \(error)") }
             }
-            throw error
+            guard error.errno == FileError.io.errno else { throw error }
+            var fault = error
+            fault.message +=
+                "; if martlet fsck at the source lists a file of this snapshot, "
+                + "replace that file, take a new snapshot, and remove this one"
+            throw fault
         }
         summary.sent.append(snapshot.name)
         try mirror.refresh()

@@ -8,7 +8,11 @@ struct Verify: ParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "verify",
         abstract: "Read and compare all replicas of a file or directory tree.",
-        discussion: "Exits with 0 if all replicas are intact and identical, and with 4 otherwise.")
+        discussion: """
+            Exits with 0 if all replicas are intact and identical, and with 4 otherwise. Snapshots \
+            are read only if a path names one. `martlet scrub start` reads all data, including \
+            that of deleted files.
+            """)
 
     @Argument(help: "Absolute paths in the cell.")
     var paths: [String]

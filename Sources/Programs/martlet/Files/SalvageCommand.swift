@@ -45,7 +45,9 @@ struct SalvageCommand: ParsableCommand {
         for gap in gaps { print("unreadable: bytes \(gap.lowerBound)-\(gap.upperBound - 1)") }
         let missing = Amounts.human(gaps.reduce(0) { $0 + UInt64($1.count) })
         throw MartletError(
-            .partlyDone, "\(file.pathBytes.name) has zeros in place of \(missing) of \(source.text)"
+            .partlyDone,
+            "\(file.pathBytes.name) has zeros in place of \(missing) of \(source.text)"
+                + "; martlet accept makes the ranges readable that martlet fsck lists as doubtful"
         )
     }
 }

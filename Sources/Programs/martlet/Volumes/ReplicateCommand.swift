@@ -16,7 +16,7 @@ struct VolumeReplicate: ParsableCommand {
             The source holds that last snapshot until the mirror has confirmed the next. Scheduled \
             snapshots expire by the mirror's schedule, or else by the source's. The command takes \
             no snapshots; see `martlet snapshot schedule`. Files that the mirror has lost are sent \
-            again. Exits with 3 if some of the mirror still cannot be read.
+            again. Exits with 3 if the mirror still has a known loss.
             """)
 
     @Argument(help: "The volume.")
