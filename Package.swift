@@ -104,7 +104,8 @@ let folders: [[Target]] = [
         "Sources/Servers/Chunks",
         module("Replication", "Base", deque),
         module(
-            "ChunkServer", "Base", "Platform", "Replication", "LogStore", "Wire", "DiskIO",
+            "ChunkServer", "Base", "Platform", "Blocks", "Replication", "LogStore", "Wire",
+            "DiskIO",
             "Transport", "Node", log, deque)),
     // The client's layers, from the bottom up.
     folder(

@@ -137,7 +137,8 @@ extension Cell {
         _ = run(.archive(.allocate(ArchivePlace(checkpoint: slot, first: 0), in: cell.sets[0])))
         #expect(run(.archive(.storedCheckpoint(progress))) == .done)
         let data = LayoutChunk(
-            chunk: ChunkID(inode: .root, index: 0, version: 0), set: cell.sets[0])
+            chunk: ChunkID(inode: .root, index: 0, version: Limits.loadedTruncations),
+            set: cell.sets[0])
         for live in [
             Leftovers(sets: cell.sets), Leftovers(chunks: own()), Leftovers(chunks: [data]),
         ] {

@@ -7,6 +7,7 @@ struct JobLeader {
     var jobs = LayerJobs()
     var now = Instant(nanoseconds: 1)
     var cellGoal: Redundancy = 3
+    var rules = Release.previous.rules
     var unavailable: Set<SetID> = []
 
     /// What a new leader finds.
@@ -16,9 +17,7 @@ struct JobLeader {
     }
 
     func inspector(_ tree: FileTree) -> ChainInspector {
-        ChainInspector(tree, cellGoal: cellGoal, rules: Rules(format: Release.current.format)) {
-            _ in .cell
-        }
+        ChainInspector(tree, cellGoal: cellGoal, rules: rules) { _ in .cell }
     }
 
     mutating func turn(_ tree: FileTree) {

@@ -387,7 +387,12 @@ extension SimDisk {
         for case .segment(let number) in names {
             let file = files[.segment(number)]!
             for (index, page) in file.pages.enumerated() {
-                guard let place = page?.firstRange(of: bytes)?.lowerBound else { continue }
+                // `firstRange(of:)` is not specialized, and would take a quarter of a run.
+                guard let page,
+                    let place = page.indices.first(where: {
+                        page[$0] == bytes[0] && page[$0...].starts(with: bytes)
+                    })
+                else { continue }
                 found.append((.segment(number), index * Self.page + place))
             }
         }

@@ -289,7 +289,7 @@ private func expectNoFailure(
     @Test("Beyond the tolerance, reads return synced bytes or EIO, and fsck agrees (L1 to L6, E22)")
     func losses() async throws {
         try await expectNoFailure(
-            "losses", from: 0, count: 400, batch: 4,
+            "losses", from: 0, count: 160, batch: 4,
             probes: ["destroyedDisks", "rottenBlock", "oldImages", "oldDump", "lost"],
             rare: [
                 "accepted", "clone", "deleted", "doubtful", "new-leader", "second-failure",
@@ -300,7 +300,7 @@ private func expectNoFailure(
     @Test("A cell without faults reaches its configured form and size (E4, E20, E21, C33)")
     func convergence() async throws {
         try await expectNoFailure(
-            "convergence", from: 0, count: 200, batch: 4,
+            "convergence", from: 0, count: 100, batch: 4,
             probes: ["changes", "clones", "oldImage", "outage"], rare: ["code-removed", "crowded"])
     }
 

@@ -99,26 +99,26 @@ extension Cell {
             for server in 1...3 {
                 #expect(cell.damage("chunkserver-\(server)", data[70_000..<70_032]) >= 1)
             }
-            #expect(try cell.attempt(["verify", "/data"]).status == 4)
+            #expect(try cell.attempt(["verify", "/tree/data"]).status == 4)
             for _ in 0..<2 {
                 try eventually("health names the file") {
                     let health = try cell.attempt(["health"])
                     return health.status == 2 && health.output.contains("DATA_LOST")
-                        && health.output.contains("/data") && !health.output.contains("SET_")
+                        && health.output.contains("/tree/data") && !health.output.contains("SET_")
                 }
                 try cell.expect("m chunkserver drain chunkserver-1", 9, "would stop the drain")
                 try cell.martlet("down", cell.path)
                 try cell.up()
             }
-            #expect(try cell.attempt(["cat", "/data"]).status == 1)
-            try cell.expect("m salvage /data data", 9, "add --force")
-            try cell.expect("m salvage /data rest", 3, "unreadable: bytes 65536-131071\n")
+            #expect(try cell.attempt(["cat", "/tree/data"]).status == 1)
+            try cell.expect("m salvage /tree/data data", 9, "add --force")
+            try cell.expect("m salvage /tree/data rest", 3, "unreadable: bytes 65536-131071\n")
             let block = 64 << 10
             let rest = data[..<block] + [UInt8](repeating: 0, count: block) + data[(2 * block)...]
             #expect(readBytes(cell.folder + "/rest") == Array(rest))
             // The size, the time and both ends of the file are as in the source.
-            try cell.shell("m put -r --update tree /; m salvage /data whole; cmp data whole")
-            #expect(try cell.martlet("verify", "/data").status == 0)
+            try cell.shell("m put -r --update tree /; m salvage /tree/data whole; cmp data whole")
+            #expect(try cell.martlet("verify", "/tree/data").status == 0)
             try eventually("all is well") { try cell.attempt(["health"]).status == 0 }
         }
     }

@@ -80,7 +80,8 @@ struct LossAccountTests {
         #expect(try cell.account(afterSeconds: 3).paths == paths)
         let copy = CloneItem(
             files[0].inSnapshot(snapshot), .create, .root, name: Array("copy".utf8))
-        try #require(cell.change(.volume(.clone([copy])))?.isSuccess == true)
+        let outcome = cell.change(.volume(.clone([copy])))
+        guard case .cloned? = outcome else { throw FileError.io }
         #expect(try cell.account(afterSeconds: 1).paths == paths + ["/copy"])
         try #require(cell.change(.volume(.removeSnapshot(snapshot))) == .done)
         let account = try cell.account(afterSeconds: 1)

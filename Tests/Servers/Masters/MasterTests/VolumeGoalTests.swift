@@ -30,6 +30,8 @@ import Wire
         try #require(group.run { _ in sharing().contains { $0.goal == 3 } })
         for index in others { group.servers[index].isUp = true }
         try #require(group.run { _ in cell.sets.allSatisfy { $0.members.count == 3 } })
+        // The leader's moves of the misplaced replicas must not finish.
+        for index in group.servers.indices { group.servers[index].finishesFills = false }
         group.run(milliseconds: 1_000)
         let used = try (0..<40).map { try #require(cell.create("\($0)", in: cell.directory).set) }
         #expect(!sharing().isEmpty && !sharing().contains { used.contains($0.set) })
