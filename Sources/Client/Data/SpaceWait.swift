@@ -1,4 +1,5 @@
-// Decides whether a write that found a disk full waits for the purge of deleted files (V16).
+// Decides whether a write that found a disk full waits: for the purge of deleted files (V16), or
+// for the move of that replica (C41).
 
 import Base
 import ClientMetadata
@@ -6,11 +7,17 @@ import ClientSessions
 import Platform
 
 final class SpaceWait: Sendable {
-    /// The first and the last refusal since a set last had space.
-    private typealias Shortage = (start: Instant, last: Instant)
+    private struct Shortage {
+        /// The first and the last refusal since the set last had space.
+        let start: Instant
+        var last: Instant
+        /// The leader's last answer, and its time.
+        var patience = Interval.zero
+        var received = Instant.zero
+    }
+
     private static let answerTerm = Interval.milliseconds(500)
 
-    private let answer = Locked((patience: Interval.zero, received: Instant.zero))
     private let shortages = Locked(RecentTable<SetID, Shortage?>(generation: 256))
     private let lastRefusal = Locked<Instant?>(nil)
 
@@ -24,33 +31,35 @@ final class SpaceWait: Sendable {
     func shouldRetry(in set: SetID, refused: Instant, _ metadata: MetadataClient) -> Bool {
         let now = BootClock.now()
         lastRefusal.withLock { $0 = now }
-        let start = shortages.withLock { shortages in
-            var start = now
+        var shortage = shortages.withLock { shortages in
+            var shortage = Shortage(start: now, last: now)
             if case let old?? = shortages[set], now - old.last < Limits.retryLast * 2 {
-                start = old.start
+                shortage = old
             }
-            shortages.set(set, to: (start, now))
-            return start
+            shortage.last = now
+            shortages.set(set, to: shortage)
+            return shortage
         }
-        let (patience, received) = answer.withLock { $0 }
-        let waits = now - start < patience
+        let waits = now - shortage.start < shortage.patience
         // An answer from before the refusal may predate a removal, so it cannot fail the write.
-        let isValid = now < received + Self.answerTerm && (waits || received >= refused)
-        return isValid ? waits : now - start < askLeader(metadata)
+        if now < shortage.received + Self.answerTerm, waits || shortage.received >= refused {
+            return waits
+        }
+        // Without a reply, the last answer stands.
+        shortage.patience = askLeader(about: set, metadata) ?? shortage.patience
+        shortage.received = BootClock.now()
+        shortages.withLock { $0.set(set, to: shortage) }
+        return now - shortage.start < shortage.patience
     }
 
     /// A repeated write has succeeded.
     func end(in set: SetID) { shortages.withLock { $0.set(set, to: nil) } }
 
-    /// Without a reply, the last answer stands.
-    private func askLeader(_ metadata: MetadataClient) -> Interval {
+    private func askLeader(about set: SetID, _ metadata: MetadataClient) -> Interval? {
         let deadline = Deadline(Limits.requestTimeout)
         // The leader must know the removals in the journal. The journal reports its own errors.
         try? metadata.commitJournal(.all, deadline)
-        let reply = try? metadata.masters.ask(.spaceWait(), deadline)
-        return answer.withLock { answer in
-            answer = (reply ?? answer.patience, BootClock.now())
-            return answer.patience
-        }
+        let named = metadata.masters.isLeaderOutdated ? nil : set
+        return try? metadata.masters.ask(.spaceWait(in: named), deadline)
     }
 }

@@ -218,8 +218,8 @@ extension Query {
             if case .volume(.space(let it)) = $0 { it } else { nil }
         }
     }
-    package static func spaceWait() -> Self where Reply == Interval {
-        Self(.read(.volume(.spaceWait))) {
+    package static func spaceWait(in set: SetID?) -> Self where Reply == Interval {
+        Self(.read(.volume(set.map(VolumeQuery.spaceWaitIn) ?? .spaceWait))) {
             if case .volume(.spaceWait(let seconds)) = $0 { .seconds(Int64(seconds)) } else { nil }
         }
     }

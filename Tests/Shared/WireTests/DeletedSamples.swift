@@ -33,7 +33,8 @@ extension Samples {
                 .deletedFiles(.entries(path: bytes(), from: deletedKey(), bytes: number()), scope)),
             .volume(.deletedFiles(.delegations(path: bytes()), scope)),
             .volume(.deletedFiles(.probe(name(), names: [bytes()]), scope)),
-            .volume(.spaceWait), .volume(.shortfalls(from: number())),
+            .volume(.spaceWait), .volume(.spaceWaitIn(name())), .volume(.lostFiles),
+            .volume(.shortfalls(from: number())),
             .volume(.listings([name(), name()], after: number(), isWalk: flag())),
             .volume(.permissions([SnapshotObject(name(), name: bytes())], scope)),
             .volume(.hiddenChunks([name(), name()], from: number())),
@@ -52,7 +53,8 @@ extension Samples {
         let shortfall = GoalShortfall(volume: name(), replicas: 1, goal: 3, isMoving: flag())
         return [
             .volume(.deletedEntries([entry], next: deletedKey())), .volume(.probe(probe)),
-            .volume(.spaceWait(seconds: number())), .volume(.shortfalls([shortfall], next: 7)),
+            .volume(.spaceWait(seconds: number())), .volume(.lostFiles([name()])),
+            .volume(.shortfalls([shortfall], next: 7)),
             .volume(.listings([snapshotListing()], sets: [view()])),
             .volume(.permissions([nil, SnapshotPermission(rights: .read, isUnchanged: flag())])),
             .volume(.hiddenChunks([chunk()])), .volume(.verdicts(ChunkVerdict.allCases)),

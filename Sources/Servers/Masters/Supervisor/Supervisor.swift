@@ -193,6 +193,11 @@ package struct Supervisor: Sendable {
         census.foreign.contains { context.metadata.cluster.setClass(of: $0).medium == medium }
     }
 
+    /// Returns the seconds for which a writer should wait until a full member is replaced (C41).
+    package mutating func makeRoom(in set: SetID, _ context: MasterContext) -> UInt32 {
+        cluster.makeRoom(in: set, context)
+    }
+
     package mutating func requestRound() { rounds.request() }
 
     /// Sends the changes of the key list now, without waiting for the servers' next reports.

@@ -16,6 +16,8 @@ package enum VolumeQuery: Hashable, Coded {
     case deletedFiles(DeletedQuery, UserScope)
     /// How long a write that found a disk full should wait for a purge. -> spaceWait
     case spaceWait
+    /// The same for a write to this set, whose full member the leader then replaces (C41).
+    case spaceWaitIn(SetID)
     /// A page of the first of these directories of a snapshot. In a walk, also the others and all
     /// descendants, as far as they fit. -> listings
     case listings([InodeID], after: UInt64, isWalk: Bool)
@@ -73,7 +75,7 @@ package enum VolumeQuery: Hashable, Coded {
     package var needsCellKey: Bool {
         switch self {
         case .snapshotDirectory, .space, .chain, .flushed, .deletedFiles, .spaceWait,
-            .listings, .stripe, .permissions, .hiddenChunks, .verdicts, .lostFiles:
+            .listings, .stripe, .permissions, .hiddenChunks, .verdicts, .lostFiles, .spaceWaitIn:
             false
         default: true
         }
@@ -104,6 +106,7 @@ package enum VolumeQuery: Hashable, Coded {
         case .undecodable(let first): writer.put(tag: 36, first)
         case .verdicts(let chunks): writer.put(tag: 43, chunks)
         case .lostFiles: writer.write(45 as UInt8)
+        case .spaceWaitIn(let set): writer.put(tag: 46, set)
         case .permissions(let objects, let scope): writer.put(tag: 40, objects, scope)
         case .hiddenChunks(let files, let first): writer.put(tag: 41, files, first)
         case .parents(let snapshot, let inodes, let last):
@@ -143,6 +146,7 @@ package enum VolumeQuery: Hashable, Coded {
             self = try .parents(reader.get(), reader.get(atMost: Self.page), after: reader.get())
         case 43: self = try .verdicts(reader.get(atMost: Verdicts.limit))
         case 45: self = .lostFiles
+        case 46: self = try .spaceWaitIn(reader.get())
         // Tags 5 to 7 are retired.
         case let tag: throw .invalid(field: "volume query", value: UInt64(tag))
         }

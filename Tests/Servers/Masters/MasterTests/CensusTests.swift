@@ -137,6 +137,28 @@ extension MasterGroup {
         #expect(try group.checkCensus().contains(.misplaced))
     }
 
+    @Test("A full member leaves the set that a writer waits for, and no other set (C41)")
+    func fullMemberMoves() throws {
+        let group = MasterGroup(masters: 1, servers: 4)
+        group.run(milliseconds: 11_000)
+        group.store(1 << 20)
+        let disk = group.servers[0].disk
+        func onDisk() -> [SetID] {
+            group.wholeMap().filter { $0.configuration.members.contains(disk) }.map(\.id)
+        }
+        let sets = onDisk()
+        try #require(sets.count > 1)
+        group.servers[0].refusesData = true
+        group.run(milliseconds: 2_000)
+        let reply = group.query(.read(.volume(.spaceWaitIn(sets[0]))))
+        #expect(reply == .volume(.spaceWait(seconds: 300)))
+        group.run(milliseconds: 3_000)
+        #expect(onDisk().filter(sets.contains) == Array(sets.dropFirst()))
+        // The refusal may precede the move, so the writer must try again.
+        #expect(group.query(.read(.volume(.spaceWaitIn(sets[0])))) == reply)
+        #expect(group.wholeMap().allSatisfy { $0.configuration.members.count == 3 })
+    }
+
     @Test("The leader moves a misplaced replica to a new host by itself, and only one (C33)")
     func misplacedReplicaMoves() throws {
         let group = MasterGroup(masters: 1, servers: 4)

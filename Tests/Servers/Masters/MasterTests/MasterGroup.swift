@@ -40,6 +40,7 @@ struct FakeServer {
     /// The sets that its receipts except.
     var stalled: [SetID] = []
     var used: UInt64 = 1 << 30
+    var refusesData = false
     var flushTime: UInt32 = 0
     var medium = Medium.ssd
     /// Its answer to a probe of any chunk. With nil, it does not answer.
@@ -69,7 +70,8 @@ struct FakeServer {
                 DiskReport(
                     disk: disk, incarnation: Incarnation(rawValue: incarnation),
                     capacity: 100 << 30, used: used, stored: 0, logical: 0, recentBytes: 0,
-                    flushTime: flushTime, hasFailed: false, scrub: scrub, space: space)
+                    flushTime: flushTime, hasFailed: false, refusesData: refusesData, scrub: scrub,
+                    space: space)
             ], sets: sets.keys.sorted().map { sets[$0]! }, dropped: dropped, cut: [],
             connections: connections, fences: fences.version)
         report.medium = medium

@@ -55,7 +55,7 @@ struct SilentSessions: Sendable {
         case .change(.truncate(let file, _)):
             let append = FileLock(inode: file, flavour: .append, owner: 0)
             return needHolder(of: append, for: request.session, context)
-        case .query(.read(.volume(.spaceWait))):
+        case .query(.read(.volume(.spaceWait))), .query(.read(.volume(.spaceWaitIn))):
             _ = needOrphans(inVolumes: false, context)
             return false
         // A volume lists a removed file only once its holders have released it (V11).

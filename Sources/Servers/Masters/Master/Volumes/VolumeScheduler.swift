@@ -39,9 +39,12 @@ struct VolumeScheduler: Sendable {
         case .storage(let volumes):
             let replies = StorageReplies(jobs: jobs, supervisor: supervisor, context: context)
             return .volume(.storage(replies.report(on: volumes, for: key)))
-        case .spaceWait:
-            let seconds = context.metadata.tree.spaceWait(at: context.date) {
+        case .spaceWait, .spaceWaitIn:
+            var seconds = context.metadata.tree.spaceWait(at: context.date) {
                 [cluster = supervisor.cluster] in cluster.isNearlyFull(context)
+            }
+            if case .spaceWaitIn(let set) = query {
+                seconds = max(seconds, supervisor.makeRoom(in: set, context))
             }
             return .volume(.spaceWait(seconds: seconds))
         case .undecodable: return .volume(.paths([], next: nil))

@@ -1,6 +1,7 @@
 // A member is *foreign* if its disk has another medium than its set. A repair takes such a disk
 // rather than none (E18), and the leader moves the replica when the medium has a place for it. It
-// also moves a *misplaced* member, which shares a failure domain with another one (C33).
+// also moves a *misplaced* member, which shares a failure domain with another one (C33), and a
+// full member for which a writer waits (C41).
 
 import Base
 import MasterState
@@ -19,11 +20,52 @@ extension SetState {
 }
 
 extension LiveCluster {
-    /// A foreign or misplaced member that a better disk could replace, or is about to.
+    /// How long a writer waits for the report of a full disk, and for the move of its replica.
+    private static let spaceWait: (report: UInt32, move: UInt32) = (3, 300)
+    /// A writer that still waits asks again within this time.
+    private static let askingTerm = Interval.seconds(5)
+
+    mutating func makeRoom(in set: SetID, _ context: MasterContext) -> UInt32 {
+        guard let state = sets.state(of: set, context), !state.record.isColumn else { return 0 }
+        starved = starved.filter { context.now - $0.value.asked < Self.askingTerm }
+        var seconds = starved[set]?.seconds ?? 0
+        starved[set] = (context.now, seconds)
+        reviews.add(set, isUrgent: true)
+        // Without a full member, either its report is late, or it has moved since the refusal.
+        if !fullMembers(of: state, context).isEmpty {
+            seconds =
+                replaceableMember(of: state, misplaced: nil, context) == nil
+                ? 0 : Self.spaceWait.move
+        } else if views.cell.disks.contains(where: { hasRoom(on: $0, for: state, context) }) {
+            seconds = max(seconds, Self.spaceWait.report)
+        }
+        starved[set]?.seconds = seconds
+        return seconds
+    }
+
+    /// Empty unless a writer waits for the set.
+    private func fullMembers(of state: SetState, _ context: MasterContext) -> [DiskID] {
+        guard !starved.isEmpty, let asked = starved[state.id]?.asked,
+            context.now - asked < Self.askingTerm
+        else { return [] }
+        return state.configuration.members.filter {
+            context.disk($0).map(servers.refusesData) == true
+        }
+    }
+
+    private func hasRoom(on disk: ClusterView.Disk, for state: SetState, _ context: MasterContext)
+        -> Bool
+    {
+        disk.has(state.record.medium) && disk.usedPercent < Limits.nearlyFullPercent
+            && views.cell.obstacle(disk.id) == nil && !state.configuration.members.contains(disk.id)
+            && disk.hasRoom(for: state.storedBytes(context))
+    }
+
+    /// A full, foreign or misplaced member that a better disk could replace, or is about to.
     func replaceableMember(of state: SetState, misplaced: DiskID?, _ context: MasterContext)
         -> DiskID?
     {
-        var members = state.foreignMembers(context)
+        var members = fullMembers(of: state, context) + state.foreignMembers(context)
         // Servers in maintenance return with the places that they had.
         if let misplaced, context.metadata.resting.isEmpty { members.append(misplaced) }
         return members.first { member in
@@ -38,15 +80,13 @@ extension LiveCluster {
     }
 
     /// Whether the disk has the set's medium and room. It must be on a host that is no worse than
-    /// that of a foreign member, and further from the other members than any other one.
+    /// that of a full or foreign member, and further from the other members than any other one.
     func mayReplace(
         _ member: DiskID, with disk: ClusterView.Disk, in state: SetState, _ context: MasterContext
     ) -> Bool {
-        guard disk.has(state.record.medium), disk.usedPercent < Limits.nearlyFullPercent,
-            views.cell.obstacle(disk.id) == nil, !state.configuration.members.contains(disk.id),
-            disk.hasRoom(for: state.storedBytes(context))
-        else { return false }
-        guard state.isForeign(member, context) else {
+        guard hasRoom(on: disk, for: state, context) else { return false }
+        guard state.isForeign(member, context) || fullMembers(of: state, context).contains(member)
+        else {
             return PlacementPolicy.separates(
                 disk.id, replacing: member, in: state.configuration.members, views.cell)
         }
