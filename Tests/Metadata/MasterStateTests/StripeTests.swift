@@ -88,6 +88,18 @@ private struct CodedVolume {
 @Suite struct StripeTests {
     private let refused = Outcome.refused(Refusal(.changedChain, 0))
 
+    @Test("The end of a session releases a removed file of a coded volume that a snapshot has")
+    func orphanOfEndedSession() throws {
+        var coded = CodedVolume(.current)
+        let snapshot = VolumeChange.snapshot(coded.volume.id, name: "s", .manual, identity: 1)
+        try #require(coded.change(snapshot) == .done)
+        _ = coded.cell.unlink("f", in: coded.volume.root, holders: [coded.cell.session])
+        #expect(coded.volume.tree.knows(coded.file))
+        coded.cell.succeeds(.closeSession)
+        #expect(!coded.volume.tree.knows(coded.file))
+        #expect(try decode(encode(coded.cell.metadata)).tree.codesSmallChunks)
+    }
+
     @Test("A file is frozen after two cold barriers without a thaw, and only then (E1, E2)")
     func freezing() {
         var coded = CodedVolume()

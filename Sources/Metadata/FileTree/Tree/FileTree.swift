@@ -60,6 +60,8 @@ package struct FileTree: Sendable {
     /// The truncation number of a new file. Lower truncation numbers and chunk versions predate
     /// the last metadata restore; 0 if there was none.
     package internal(set) var firstTruncation: UInt32 = 0
+    /// The log has format 6. The end of a session can thaw a file, and has no `context` to ask.
+    package var codesSmallChunks = false
     private var activeContext: ChangeContext?
 
     init(isPartial: Bool, lastOrder: UInt64 = 0) {

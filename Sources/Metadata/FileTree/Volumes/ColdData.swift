@@ -113,16 +113,14 @@ extension FileTree {
 
     /// Requests the barriers and the sweeps for data that earlier releases left in replicas.
     package mutating func reviewColdData() {
+        codesSmallChunks = true
         for id in volumes.all.map(\.id) where volumes.code(of: id) != nil {
             volumes.update(id) { ($0.cold.remaining, $0.cold.swept) = (ColdBarriers.needed, .none) }
             layers.noteGoal(of: id, volumes.counters.barrier)
         }
     }
 
-    /// Log format 5 freezes no chunk of up to this length for a code.
-    private var neverCodedLength: Int {
-        context.rules.has(.safeDefaults) ? 0 : Limits.replicatedChunk
-    }
+    private var neverCodedLength: Int { codesSmallChunks ? 0 : Limits.replicatedChunk }
 
     /// Whether every writer of the file must thaw it first, and its volume has a code (E2).
     func isCold(_ slot: Int) -> Bool {

@@ -122,6 +122,7 @@ package struct CheckpointDecoder: Sendable {
         let calendar = state.tree.calendar
         state.tree = try tree.finish()
         state.tree.calendar = calendar
+        state.tree.codesSmallChunks = state.rules.isUpgraded
         if let load = state.restore.load { state.tree.setRestoreCount(load.count) }
         for (set, count) in tree.chunks.sorted(by: { $0.key < $1.key }) {
             guard let record = state.cluster.set(set), record.chunks >= count else {
