@@ -111,7 +111,7 @@ extension Cell {
             try cell.expect("m snapshot remove /w two", 9, "keep")
             try cell.shell("m snapshot remove /w one; m snapshot create /v three; " + replicate)
             try cell.shell("m cat /w/.snapshots/three/data | cmp - data")
-            #expect(try !cell.attempt(["health"]).output.contains("DATA_LOST"))
+            #expect(try !cell.attempt(["fsck"]).output.contains("/w/"))
         }
     }
 
