@@ -120,15 +120,17 @@ extension FileSystem {
         try result.get()
     }
 
-    /// A process closed a descriptor of the file. Its locks are released (K8).
+    /// A process closed a descriptor of the file. Its locks are released (K8). Unless it
+    /// `mayHaveWritten`, it waits for nothing (K61).
     package func close(
-        _ file: OpenFile, by owner: UInt64, _ cancellation: Cancellation? = nil
+        _ file: OpenFile, by owner: UInt64, mayHaveWritten: Bool = true,
+        _ cancellation: Cancellation? = nil
     ) throws(FileError) {
         defer { locks.flushed(file.id, owner: owner) }
         // A barrier that sees the number must also see the deferred writes.
         defer { editor.noteClose(of: file) }
         let node = file.node
-        switch data.flusher.wait(atCloseOf: file) {
+        switch mayHaveWritten ? data.flusher.wait(atCloseOf: file) : .nothing {
         case .nothing: break
         case .dataUnlessReserved:
             if !reporter.covers(node) || !data.flusher.deferWrites(of: node) { fallthrough }

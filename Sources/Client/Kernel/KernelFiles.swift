@@ -11,7 +11,7 @@ package import ClientData
 import ClientMetadata
 import ClientPure
 package import ClientSessions
-import Platform
+package import Platform
 
 /// An open file, as the kernel knows it. Its number stays valid in a successor.
 package final class KernelHandle: Sendable {
@@ -20,6 +20,10 @@ package final class KernelHandle: Sendable {
     package let isDirect: Bool
     /// Set if the open makes the kernel drop the pages.
     fileprivate let drop: PageRetention.Drop?
+    /// The thread that has opened the file, unless another one has written through the handle, and
+    /// the mount's count of mapped writes at the open (K61).
+    package let opener = Locked<(thread: Int32, mappedWrites: Int)?>(nil)
+
     package var keepsPages: Bool { drop == nil }
 
     fileprivate init(_ file: OpenFile, isDirect: Bool, drop: PageRetention.Drop?) {

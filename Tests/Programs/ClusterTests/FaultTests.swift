@@ -5,6 +5,30 @@ import Glibc
 import Testing
 
 @Suite(.serialized) struct FaultTests {
+    @Test("A program can start another one while its own data waits for the servers (K61)")
+    func childDuringOutage() throws {
+        try Cell.with { cell in
+            let script = """
+                import os, signal, subprocess, threading
+                servers = [int(open(f"\(cell.path)/pids/chunkserver-{n}").read()) for n in (1, 2, 3)]
+                def signal_all(number):
+                    for server in servers: os.kill(server, number)
+                def save():
+                    file = os.open("\(cell.mount)/file", os.O_CREAT | os.O_WRONLY)
+                    os.write(file, b"old"), os.fsync(file), signal_all(signal.SIGSTOP)
+                    os.write(file, b"new"), os.fsync(file)
+                writer = threading.Thread(target=save)
+                writer.start(), writer.join(1)
+                assert writer.is_alive()
+                subprocess.run(["true"])
+                signal_all(signal.SIGCONT), writer.join()
+                """
+            let result = try Running(["python3", "-c", script]).wait(limit: 20)
+            #expect(result.status == 0)
+            #expect(try cell.martlet("cat", "/file").output == "oldnew")
+        }
+    }
+
     @Test("with one chunk server killed, reads and writes go on; with two, writes wait for one")
     func chunkServer() throws {
         try Cell.with { cell in

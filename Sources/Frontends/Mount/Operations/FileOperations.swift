@@ -70,12 +70,13 @@ extension FuseOperations {
     /// Gives an open file to the kernel's layer, and fills in the reply.
     private func addHandle(
         _ file: OpenFile, isEmptied: Bool, _ info: UnsafeMutablePointer<fuse_file_info>,
-        _ cancellation: Cancellation
+        _ request: FuseRequest, _ cancellation: Cancellation
     ) {
         let handle = files.add(
             file, CallFlags(info.pointee.flags), isEmptied: isEmptied,
             mapsDirectHandles: NewerCapabilities.allowsDirectMapping,
             request: ReaderPool.currentRequest, cancellation)
+        if file.options.write { inherited.noteOpen(of: handle, by: request.thread) }
         if handle.isDirect { info.pointee.direct_io = 1 }
         if handle.keepsPages { info.pointee.keep_cache = 1 }
         info.pointee.fh = file.number
@@ -99,7 +100,7 @@ extension FuseOperations {
                 fileSystem.release(file)
                 throw error
             }
-            addHandle(file, isEmptied: options.truncate, info, cancellation)
+            addHandle(file, isEmptied: options.truncate, info, request, cancellation)
         }
         if opened != nil, !request.reply(open: info) { files.release(info.pointee.fh) }
     }
@@ -139,7 +140,7 @@ extension FuseOperations {
             }
             guard let (file, attributes) = made else { throw .stale }
             _ = retain(attributes, at: try? .init(parent, self.name(name)), for: request)
-            addHandle(file, isEmptied: attributes.size == 0, info, cancellation)
+            addHandle(file, isEmptied: attributes.size == 0, info, request, cancellation)
             return attributes
         }
         guard let created else { return }
@@ -183,6 +184,8 @@ extension FuseOperations {
         guard let handle = handle(of: request, info) else { return }
         // A mapped page is written through any open file of the inode, with no flags.
         let flags = info.pointee.writepage != 0 ? .mapped : CallFlags(info.pointee.flags)
+        if flags == .mapped { inherited.noteMappedWrite() }
+        inherited.noteWrite(through: handle, by: request.thread)
         let taken = reporting(handle.file, request) { (cancellation, report) throws(FileError) in
             try files.write(handle, at: UInt64(offset), bytes, flags, cancellation, report: report)
             {
@@ -197,7 +200,10 @@ extension FuseOperations {
     private func change<Value>(
         _ file: OpenFile, _ request: FuseRequest, _ body: (Cancellation) throws(FileError) -> Value
     ) -> Value? {
-        reporting(file, request) { (cancellation, _) throws(FileError) in
+        if let handle = files[file.number] {
+            inherited.noteWrite(through: handle, by: request.thread)
+        }
+        return reporting(file, request) { (cancellation, _) throws(FileError) in
             try files.changing(file) { () throws(FileError) in try body(cancellation) }
         }
     }
@@ -272,9 +278,12 @@ extension FuseOperations {
     }
 
     func flush(_ request: FuseRequest, _ info: UnsafePointer<fuse_file_info>) {
-        guard let file = handle(of: request, info)?.file else { return }
-        let done: Void? = reporting(file, request) { (cancellation, _) throws(FileError) in
-            try fileSystem.close(file, by: info.pointee.lock_owner, cancellation)
+        guard let handle = handle(of: request, info) else { return }
+        let mayHaveWritten = inherited.mayHaveWritten(request.thread, through: handle)
+        let done: Void? = reporting(handle.file, request) { (cancellation, _) throws(FileError) in
+            try fileSystem.close(
+                handle.file, by: info.pointee.lock_owner, mayHaveWritten: mayHaveWritten,
+                cancellation)
         }
         if done != nil { request.replyDone() }
     }

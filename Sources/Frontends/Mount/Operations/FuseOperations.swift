@@ -42,6 +42,7 @@ final class FuseOperations: Sendable {
     let files: KernelFiles
     let listings = DirectoryHandles()
     let races = LostRaces()
+    let inherited = InheritedHandles()
     let accessLists: CachedAccessLists
     let contended: ContendedNames
     let removals: RemovalTracker
