@@ -237,12 +237,12 @@ import Testing
             print("    corrupt-only-replica: \(places.count) of \(content.count >> 16) blocks lost")
             #expect(places.count > 0 && places.count < 128)
             try cell.martlet("scrub", "start")
-            try eventually("health tells which file, and where") {
-                let health = try cell.attempt(["health"]).output
-                return health.contains("DAMAGED_RECORDS")
-                    && places.contains {
-                        health.contains("/file, \(Limits.block) bytes from \($0) ")
-                    }
+            try eventually("health tells which file, and fsck where") {
+                let (health, check) = try (
+                    cell.attempt(["health"]).output, cell.attempt(["fsck"]).output
+                )
+                return health.contains("DAMAGED_RECORDS") && health.contains("/file")
+                    && places.contains { check.contains("/file: bytes \($0)-") }
             }
             #expect(readText("\(cell.path)/chunkserver-1/log").contains("the only replica"))
             #expect(try cell.attempt(["verify", "/"]).status == 4)
