@@ -371,6 +371,14 @@ extension MasterGroup {
         #expect(group.servers[gone].discards.contains { $0.set == set.set })
     }
 
+    @Test("A damaged stray replica is deleted at once, because nothing repairs it (C14)")
+    func damaged() throws {
+        let (group, set, gone) = try withStaleCopy(trashTime: .seconds(3_600))
+        group.servers[gone].sets[set.set]?.hasRot = true
+        group.run(milliseconds: 3_000)
+        #expect(group.servers[gone].discards.contains { $0.set == set.set })
+    }
+
     @Test("Sooner on a disk that is nearly full, and only while every member is up (C14)")
     func pressure() throws {
         let (group, set, gone) = try withStaleCopy(trashTime: Limits.trashTime)
