@@ -10,7 +10,7 @@ import Testing
         try Cell.with { cell in
             let script = """
                 import os, signal, subprocess, threading
-                servers = [int(open(f"\(cell.path)/pids/chunkserver-{n}").read()) for n in (1, 2, 3)]
+                servers = [int(open(f"\(cell.path)/pids/chunkserver-{n}").read()) for n in "123"]
                 def signal_all(number):
                     for server in servers: os.kill(server, number)
                 def save():

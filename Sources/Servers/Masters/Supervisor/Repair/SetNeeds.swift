@@ -129,7 +129,7 @@ extension SetState {
                 context.metadata.cluster.isDraining(disk)
                 || moves[id].map { $0.from == disk && $0.state == .done } ?? false
                 || isForeign(disk, context) && foreignMembers(context).isEmpty
-            // Nothing repairs a stray replica, so `health` would report its damage until it expires.
+            // Nothing repairs a stray replica, so `health` would keep reporting its damage.
             let isDamaged = replica.hasRot && !replica.lacksRecords
             return hasMoved || isDamaged || !keepsTrash(context) || disks.isCrowded(disk)
         }.map(\.disk)
