@@ -142,6 +142,31 @@ private struct Scrubbed {
         #expect(progress.found + progress.met == progress.repaired)
     }
 
+    @Test("A record that a peer supplies under a later epoch can be passed on")
+    func repairFromLaterEpoch() throws {
+        var whole = Scrubbed(Scrubbed.configuration(interval: 1 << 30))
+        let (model, later) = (whole.model, Epoch(rawValue: 2))
+        _ = try whole.run.store.adopt(model.start(later, keeping: UInt64(model.records.count)))
+        whole.run.settle()
+        var repaired = 0
+        for file in whole.run.disk.inventory.files {
+            guard case .segment = file.file else { continue }
+            for offset in stride(from: 0, to: file.size, by: 401) {
+                whole.run.disk.rot(file.file, at: offset, mask: 4)
+            }
+        }
+        whole.pass()
+        for number in Set(whole.run.damaged).sorted() {
+            var record = model.records[Int(number.rawValue) - 1]
+            record.epoch = later
+            _ = try whole.run.store.repair(model.set, record)
+            whole.run.settle()
+            #expect(whole.run.load(model.set, number) == record)
+            repaired += 1
+        }
+        #expect(repaired > 3 && !whole.run.store.hasRot(model.set))
+    }
+
     @Test("A flipped byte that any read could meet is found without a reader, and healed")
     func rot() {
         let spacing = getenv("MARTLET_ALL") == nil ? 5 : 1

@@ -150,12 +150,7 @@ extension DiskStore {
         }
         var bare = record
         bare.dropPayload()
-        let recent = ledgers[index].recent.sortedIndex(notBelow: { $0.number < record.number })
-        if recent < ledgers[index].recent.count,
-            ledgers[index].recent[recent].number == record.number
-        {
-            ledgers[index].recent[recent].place = place
-        }
+        ledgers[index].replaceRecent(bare, at: place)
         if record.number <= ledgers[index].committed {
             if wasHole {
                 finders.removeAll { $0.set == record.set }

@@ -121,6 +121,18 @@ struct SetLedger: Sendable {
         return prepared[index]
     }
 
+    /// Follows a new copy of a record. A peer that started over supplies it under another epoch.
+    mutating func replaceRecent(_ record: Record, at place: LogPlace) {
+        let index = recent.sortedIndex(notBelow: { $0.number < record.number })
+        guard index < recent.count, recent[index].number == record.number else { return }
+        if case .nothing = record.body {
+            // A placeholder lacks the session, which the record's remnant has.
+            recent.remove(at: index)
+        } else {
+            recent[index] = RecentRecord(number: record.number, epoch: record.epoch, place: place)
+        }
+    }
+
     // Duplicates
 
     private func windowIndex(_ session: SessionID) -> Int {
