@@ -99,6 +99,29 @@ import Wire
         #expect(cell.servers[cell.primary].report?.scrub.disputed == 0)
     }
 
+    @Test("A primary that has left its set unknowingly ends its pass without a timeout")
+    func deposedPrimary() throws {
+        var (cell, _) = try cell()
+        let deposed = cell.primary
+        let others = cell.servers.indices.filter { $0 != deposed }.map(cell.disk)
+        cell.configuration = SetConfiguration(
+            set: TestCell.set, epoch: Epoch(rawValue: 2), primary: others[0], members: others)
+        cell.run(.seconds(10))
+        #expect(cell.servers[deposed].set?.epoch == Epoch(rawValue: 1))
+        cell.scrub.start(asRun: 1)
+        cell.run(.seconds(4))
+        #expect(cell.servers[deposed].report?.scrub.progress.passes == 1)
+    }
+
+    @Test("A pass skips a set whose members do not answer")
+    func silentMembers() throws {
+        var (cell, _) = try cell()
+        for index in cell.servers.indices where index != cell.primary { cell.kill(index) }
+        cell.scrub.start(asRun: 1)
+        cell.run(.seconds(30))
+        #expect(cell.servers[cell.primary].report?.scrub.progress.passes == 1)
+    }
+
     @Test("Copies are compared as of one record while the set is written to")
     func underLoad() throws {
         var (cell, _) = try cell()

@@ -306,7 +306,9 @@ extension TestCell {
         confirmedCuts += report.cut
         foundEnds += report.ends
         if let run, run != report.disks[0].incarnation, configuration != nil { raiseEpoch() }
-        if let configuration, servers[index].set?.epoch ?? .none < configuration.epoch {
+        if let configuration, configuration.members.contains(disk(index)),
+            servers[index].set?.epoch ?? .none < configuration.epoch
+        {
             let locations = servers.indices.map {
                 DiskLocation(
                     disk: disk($0), server: server($0),

@@ -14,7 +14,8 @@
 //
 // Invariants:
 //  1. What is written anew is the content as of a record after which nothing changed the chunk.
-//  2. One comparison is under way at a time; one without an answer is given up.
+//  2. One comparison is under way at a time. A set whose members keep silent is skipped, because
+//     this disk may have left it without being told.
 
 import Base
 import LogStore
@@ -43,11 +44,13 @@ extension ChunkServerCore {
             return
         }
         if let open = scrub.open {
-            guard
-                open.deadline <= now || !sets[open.set].isServing
-                    || sets[open.set].replica.promised != open.epoch
-            else { return }
-            compareAgain()
+            if !sets[open.set].isServing || sets[open.set].replica.promised != open.epoch {
+                compareAgain()
+            } else if open.deadline <= now {
+                scrub.noteSilence()
+            } else {
+                return
+            }
         }
         guard store.mayCompare(now: now) else { return }
         for _ in 0..<Self.setsPerTurn {

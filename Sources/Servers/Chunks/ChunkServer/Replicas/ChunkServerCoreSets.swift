@@ -151,6 +151,9 @@ extension ChunkServerCore {
         case .compare(let request):
             if isFromPrimary(message, index) {
                 takeCompare(request, from: message.sender, message.epoch, index)
+            } else {
+                // The replica tells a deposed primary of the later epoch.
+                step(index, .message(message))
             }
         case .compared(let answer): takeCompared(answer, from: message.sender, message.epoch, index)
         case .copy(let request):

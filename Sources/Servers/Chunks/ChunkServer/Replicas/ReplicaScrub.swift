@@ -36,7 +36,8 @@ struct ReplicaScrub: Sendable {
         let primary: DiskID
         let epoch: Epoch
     }
-    /// Blocks are skipped after this many inconclusive comparisons.
+    /// Blocks are skipped after this many inconclusive comparisons, and a set after this many
+    /// unanswered ones in a row.
     private static let mostAttempts = 5
 
     /// The set that is being compared, and its remaining chunks.
@@ -46,6 +47,7 @@ struct ReplicaScrub: Sendable {
     private var block = 0
     private var blockCount = 0
     private var attempts = 0
+    private var silences = 0
     private(set) var open: Comparison?
     /// Rewrites that wait for their content from a backup, oldest first.
     private var rewrites: [Rewrite] = []
@@ -57,7 +59,7 @@ struct ReplicaScrub: Sendable {
     mutating func move(to set: SetID?, chunks: [ChunkID] = []) {
         self.set = set
         self.chunks = chunks[...]
-        (block, blockCount, attempts, open) = (0, 0, 0, nil)
+        (block, blockCount, attempts, silences, open) = (0, 0, 0, 0, nil)
     }
 
     var chunk: ChunkID? { chunks.first }
@@ -86,14 +88,21 @@ struct ReplicaScrub: Sendable {
     /// Ends the comparison and moves to the next blocks.
     mutating func finish() {
         block += CompareRequest.blocks
-        (attempts, open) = (0, nil)
+        (attempts, silences, open) = (0, 0, nil)
     }
 
     /// Ends an inconclusive comparison. The same blocks are tried a few more times.
     mutating func retry() {
-        open = nil
+        (silences, open) = (0, nil)
         attempts += 1
         if attempts >= Self.mostAttempts { finish() }
+    }
+
+    /// Ends a comparison that a member has not answered in time.
+    mutating func noteSilence() {
+        open = nil
+        silences += 1
+        if silences >= Self.mostAttempts { move(to: set) }
     }
 
     // MARK: waiting work
