@@ -89,7 +89,6 @@ extension FileTree {
     }
 
     private func recorded(_ layer: FrozenChunk) -> RecordedChunk {
-
         var chunk = RecordedChunk(
             place: LayoutChunk(chunk: layer.key, set: layer.set), length: layer.length,
             truncation: layer.truncation, isWritten: layer.isWritten && layer.parent == nil,

@@ -26,16 +26,15 @@ extension MasterState {
     /// For each host, the media of its disks, and the number of its rack or 0.
     package func equipment(of hosts: HostMap) -> (media: [[Medium]], racks: [UInt32]) {
         var media = hosts.diskCounts.map { _ in [Medium]() }
-        var (racks, numbers) = (hosts.diskCounts.map { _ in UInt32(0) }, ["": UInt32(0)])
+        var servers: [(id: ServerID, rack: String)] = []
         for disk in cluster.disks where !cluster.draining.contains(disk.server) {
             guard let host = hosts.host(of: disk.server),
                 let rack = cluster.server(disk.server)?.rack
             else { continue }
             media[host].append(disk.medium)
-            racks[host] = numbers[rack] ?? UInt32(numbers.count)
-            numbers[rack] = racks[host]
+            servers.append((disk.server, rack))
         }
-        return (media, racks)
+        return (media, hosts.racks(of: servers))
     }
 
     /// The code that the options would give a volume, unless the volume names it already.

@@ -53,4 +53,15 @@ package struct HostMap: Sendable {
 
     /// An index into `diskCounts`.
     package func host(of server: ServerID) -> Int? { hosts[server] }
+
+    /// The number of each host's rack. A host has 0 if none of these servers names its rack.
+    package func racks(of servers: [(id: ServerID, rack: String)]) -> [UInt32] {
+        var (racks, numbers) = (diskCounts.map { _ in UInt32(0) }, ["": UInt32(0)])
+        for (id, name) in servers {
+            guard let host = hosts[id] else { continue }
+            racks[host] = numbers[name] ?? UInt32(numbers.count)
+            numbers[name] = racks[host]
+        }
+        return racks
+    }
 }

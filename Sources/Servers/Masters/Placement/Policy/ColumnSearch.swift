@@ -29,18 +29,16 @@ package struct ColumnSearch {
     package static func racks(for kind: GroupClass, in view: ClusterView, hosts: HostMap)
         -> [UInt32]
     {
-        var (disks, racks) = (
-            hosts.diskCounts.map { _ in 0 }, hosts.diskCounts.map { _ in UInt32(0) }
-        )
-        var numbers: [String: UInt32] = ["": 0]
+        var disks = hosts.diskCounts.map { _ in 0 }
+        var servers: [(id: ServerID, rack: String)] = []
         for disk in view.disks where disk.has(kind.medium) {
             guard let server = view.server(disk.server), !server.isDraining,
                 let host = hosts.host(of: disk.server)
             else { continue }
             disks[host] += 1
-            racks[host] = numbers[server.rack] ?? UInt32(numbers.count)
-            numbers[server.rack] = racks[host]
+            servers.append((disk.server, server.rack))
         }
+        let racks = hosts.racks(of: servers)
         return kind.code.mostShards(onOneOf: disks, inRacks: racks) == nil ? [] : racks
     }
 
