@@ -52,7 +52,7 @@ final class SpaceWait: Sendable {
         return now - shortage.start < shortage.patience
     }
 
-    /// A repeated write has succeeded.
+    /// A repeated write has succeeded, or the set has new members.
     func end(in set: SetID) { shortages.withLock { $0.set(set, to: nil) } }
 
     private func askLeader(about set: SetID, _ metadata: MetadataClient) -> Interval? {

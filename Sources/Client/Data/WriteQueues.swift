@@ -107,6 +107,8 @@ final class WriteQueues: Sendable {
         var needsRoute = false
         /// The last attempt found a disk full.
         var needsSpace = false
+        /// The set's epoch in the last attempt.
+        var epoch: Epoch?
         /// Its chunk is to move to another set (K60).
         var needsMove = false
         /// Such a move has failed.
@@ -281,6 +283,8 @@ final class WriteQueues: Sendable {
         guard let permits = masters.cachedPermits(.write, on: chunks, request.session) else {
             return wait(request, until: BootClock.now())
         }
+        var request = request
+        request.epoch = view.configuration.epoch
         let first = request.jobs[0]
         let oldest = state.withLock { $0.setQueues[request.key]?.window.first ?? request.sequence }
         let message = WriteRequest(
@@ -295,7 +299,7 @@ final class WriteQueues: Sendable {
         pool.start(
             overlay ?? message.frame(), to: primary, for: .writing, request.timeouts,
             isMeasured: request.failures == 0
-        ) { self.receive($0, from: primary, to: request) }
+        ) { [request] in self.receive($0, from: primary, to: request) }
     }
 
     private func logWait(_ request: Request, _ primary: DiskLocation, _ reason: String) {
@@ -428,14 +432,20 @@ final class WriteQueues: Sendable {
     }
     private func retry(_ requests: [Request]) {
         let start = BootClock.now()
-        let moved = Set(requests.filter(\.needsRoute).map(\.key.set)).sorted()
+        // The leader reports no shortage once it has replaced the full member. The routes are
+        // fetched after its answer, so they show that replacement (C41).
+        let areOverdue = requests.map {
+            $0.needsSpace && !space.shouldRetry(in: $0.key.set, refused: start, metadata)
+        }
+        let moved = Set(requests.filter { $0.needsRoute || $0.needsSpace }.map(\.key.set)).sorted()
         // If the leader does not reply, the old location is tried again.
         if !moved.isEmpty { try? routes.refresh(moved, Deadline(Limits.requestTimeout)) }
         let deadline = Deadline(Limits.requestTimeout)
-        for request in requests {
-            if request.needsSpace,
-                !space.shouldRetry(in: request.key.set, refused: start, metadata)
-            {
+        for (request, isOverdue) in zip(requests, areOverdue) {
+            let set = request.key.set
+            if request.needsSpace, routes.view(of: set)?.configuration.epoch != request.epoch {
+                space.end(in: set)
+            } else if isOverdue {
                 finish(request, .failed(.noSpace))
                 continue
             }

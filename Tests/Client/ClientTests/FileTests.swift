@@ -321,6 +321,23 @@ private func content(_ count: Int, _ random: inout SeededRandom) -> [UInt8] {
         reader.close()
     }
 
+    @Test("A write that a former primary refuses for space goes to the new members (C41)")
+    func replacedFullMember() throws {
+        let cell = try FakeCell()
+        let client = try cell.client()
+        let file = try client.make("a")
+        try client.write(file, [1], at: 0)
+        try client.flush(file)
+        cell.setFaults { faults in
+            faults.epoch = { Epoch(rawValue: 2) }
+            faults.write = { $0.context.epoch.rawValue == 1 ? .noSpace : nil }
+        }
+        try client.write(file, [2], at: 1)
+        try client.flush(file)
+        #expect(try client.read(file, at: 0, count: 9) == [1, 2])
+        client.close()
+    }
+
     @Test("A change whose answer is lost is executed once (M12)")
     func once() throws {
         let cell = try FakeCell()
