@@ -23,6 +23,11 @@ package struct AdminClient: Sendable {
         Deadline(timeout, cancellation)
     }
 
+    /// Whether the key has no right to list other keys.
+    private var knowsOnlyOwnKey: Bool {
+        metadata.masters.isRestricted && metadata.masters.ownKey?.role != .admin
+    }
+
     package func status(_ cancellation: Cancellation? = nil) throws(FileError) -> CellStatus {
         var earlier: CellStatus?
         while true {
@@ -87,9 +92,9 @@ package struct AdminClient: Sendable {
         try metadata.ask(.facts(), deadline(cancellation))
     }
 
-    /// All client keys and tokens; for a restricted client, only its own. Errors as `facts`.
+    /// All client keys and tokens; only its own for a key without that right. Errors as `facts`.
     package func keys(_ cancellation: Cancellation? = nil) throws(FileError) -> [ClientKey] {
-        guard metadata.masters.isRestricted else {
+        guard knowsOnlyOwnKey else {
             return try pagedKeys(isExpired: false, cancellation)
         }
         let deadline = deadline(cancellation)
@@ -98,9 +103,9 @@ package struct AdminClient: Sendable {
         return try metadata.ask(.keys(), in: session, deadline)
     }
 
-    /// The client keys that can be renewed. A restricted client sees none.
+    /// The client keys that can be renewed.
     package func expiredKeys(_ cancellation: Cancellation? = nil) throws(FileError) -> [ClientKey] {
-        metadata.masters.isRestricted ? [] : try pagedKeys(isExpired: true, cancellation)
+        knowsOnlyOwnKey ? [] : try pagedKeys(isExpired: true, cancellation)
     }
 
     /// Looks a name up among the valid keys and tokens, or among the expired keys.
@@ -109,7 +114,7 @@ package struct AdminClient: Sendable {
     {
         guard name.utf8.count <= ClientKey.nameLength else { return nil }
         let found =
-            try metadata.masters.isRestricted
+            try knowsOnlyOwnKey
             ? isExpired ? [] : keys(cancellation)
             : keys(.keys(KeySelection(first: name, count: 1, isExpired: isExpired)), cancellation)
         return found.first { $0.name == name }
@@ -120,8 +125,20 @@ package struct AdminClient: Sendable {
         -> ClientKey?
     {
         let found =
-            try metadata.masters.isRestricted ? keys(cancellation) : keys(.key(id), cancellation)
+            try knowsOnlyOwnKey ? keys(cancellation) : keys(.key(id), cancellation)
         return found.first { $0.id == id }
+    }
+
+    /// The last uses of keys. A cell records them once its upgrade is complete.
+    package func activity(of keys: [UInt64]) throws(FileError) -> [KeyActivity] {
+        guard !knowsOnlyOwnKey, try metadata.masters.isUpgraded(deadline(nil)) else { return [] }
+        var all: [KeyActivity] = []
+        for first in stride(from: 0, to: keys.count, by: ClientKey.bound) {
+            let page = Array(keys[first...].prefix(ClientKey.bound))
+            guard case .keyActivity(let uses) = try query(.keyActivity(page)) else { throw .io }
+            all += uses
+        }
+        return all
     }
 
     /// The requests of the cell key and of each client key.

@@ -203,6 +203,8 @@ package final class FileSystem: Sendable {
 
     /// The client's restricted key, or nil if it uses the cell key.
     package var ownKey: ClientKey? { masters.ownKey }
+    /// Whether the client has the cell key or an administrator's key.
+    package var isOperator: Bool { ownKey?.role ?? .admin == .admin }
 
     /// The number of journal entries that are uncommitted or lost.
     package var backlog: Backlog { metadata.backlog }

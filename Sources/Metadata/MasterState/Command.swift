@@ -122,5 +122,10 @@ package struct Command: Hashable, Sendable {
         case endGroup(SetID)
         /// Records verdicts on chunks, and closes inquiries (L4). -> done
         case judge(Verdicts)
+        /// The leader has measured this much time since it applied the command that set the lock
+        /// clock's mark (V40). -> done
+        case advanceLocks(by: Interval, since: Timestamp)
+        /// Records that a client key is in use from an address. -> done
+        case useKey(UInt64, from: String)
     }
 }

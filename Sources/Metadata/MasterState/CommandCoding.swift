@@ -75,6 +75,8 @@ extension Command {
         case .createGroup(let kind, let disks, let old): writer.put(tag: 44, kind, disks, old)
         case .endGroup(let group): writer.put(tag: 45, group)
         case .judge(let verdicts): writer.put(tag: 48, verdicts)
+        case .advanceLocks(let elapsed, let mark): writer.put(tag: 49, elapsed, mark)
+        case .useKey(let id, let address): writer.put(tag: 50, id, address)
         case .sparingTick(let ending, let silent): writer.put(tag: 47, ending, silent)
         }
     }
@@ -151,6 +153,10 @@ extension Command {
         case 44: action = try .createGroup(reader.get(), reader.get(), replacing: reader.get())
         case 45: action = try .endGroup(reader.get())
         case 48: action = try .judge(reader.get())
+        case 49: action = try .advanceLocks(by: reader.get(), since: reader.get())
+        case 50:
+            action = try .useKey(
+                reader.get(), from: reader.readString(bound: KeyActivity.addressLength))
         case 47: action = try .sparingTick(ending: reader.get(), silent: reader.get())
         default: throw .invalid(field: "command", value: UInt64(tag))
         }

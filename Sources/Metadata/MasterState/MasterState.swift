@@ -105,9 +105,7 @@ package struct MasterState: Sendable {
         case .postponeDeadlines(let jump): postponeDeadlines(by: jump)
         case .correctDate(let new): correctDate(to: min(max(new, .zero), .latest))
         case .listAbsentDisks(let disks): restore.listAbsent(disks)
-        case .record(let kind, let subject, let name):
-            events.note(
-                kind, subject, name, merges: kind == .copyAbandoned || kind == .clientLostWrites)
+        case .record(let kind, let subject, let name): events.record(kind, subject, name)
         case .maintainVolumes(let isShort): maintainVolumes(allVolumes, isShortOfSpace: isShort)
         case .maintainScope(let scope, let isShort): maintainVolumes(scope, isShortOfSpace: isShort)
         case .freeLeases(let version): freeLeases(through: version)
@@ -122,6 +120,9 @@ package struct MasterState: Sendable {
             return createGroup(groupClass, on: disks, replacing: old)
         case .endGroup(let group): return endGroup(group)
         case .judge(let verdicts): record(verdicts)
+        case .advanceLocks(let elapsed, let mark):
+            tree.advanceLocks(by: elapsed, since: mark, context)
+        case .useKey(let id, let address): keys.noteUse(of: id, from: address, at: date, &events)
         case .scheduledSnapshot(let volume, let identity):
             return tree.takeScheduledSnapshot(of: volume, identity: identity, context)
         }
@@ -135,7 +136,7 @@ package struct MasterState: Sendable {
         if sessions.contains(session), keys.keyID(of: session) != key {
             return .failed(.accessDenied)
         }
-        if change.isAudited { events.author = sessions.records[session]?.label }
+        if change.isAudited { events.author = author(of: session) }
         guard case .volume(.bypass(let bypass)) = change else {
             return applyOnce(session, number, firstIncomplete, change)
         }
@@ -147,6 +148,13 @@ package struct MasterState: Sendable {
             for chunk in bypass.skipped + shards { archive.pin(chunk, in: applied) }
         }
         return outcome
+    }
+
+    /// A client chooses its label, so the name of its key comes first.
+    @inline(never) private func author(of session: SessionID) -> String? {
+        let label = sessions.records[session]?.label
+        guard rules.isUpgraded, let key = keys.key(of: session) else { return label }
+        return "key \(key.name), \(label ?? "")"
     }
 
     private mutating func recordVolumeEvents() {
@@ -177,7 +185,7 @@ package struct MasterState: Sendable {
     private mutating func advanceTime(for command: Command) {
         let previous = time
         time = min(max(time + Interval(nanoseconds: 1), command.time), .latest)
-        if case .begin = command.action { tree.calendar.absorb(time - previous) }
+        if case .begin = command.action { tree.absorbElection(time - previous, at: time) }
         events.advance(to: date, rules: rules)
     }
 

@@ -81,7 +81,8 @@ package struct Admin: SetSource, Sendable {
     }
 
     func resolve(_ path: RemotePath, followLast: Bool) throws(MartletError) -> Attributes {
-        try request(path.text) { () throws(FileError) in
+        try fileSystem.requireFiles()
+        return try request(path.text) { () throws(FileError) in
             try fileSystem.resolve(path.bytes, followLast: followLast, cancellation)
         }
     }
@@ -182,6 +183,12 @@ package struct Admin: SetSource, Sendable {
         do throws(FileError) {
             refusal = try fileSystem.admin.operate(operation)
         } catch {
+            if error == .notPermitted, let key = fileSystem.ownKey {
+                throw MartletError(
+                    .denied,
+                    "\(what): the key \(key.name) may not do this, because it could endanger the "
+                        + "cell; use the cell's key")
+            }
             guard error == .notSupported else { throw MartletError(file: error, what) }
             var overview = try overview(with: [])
             overview.hosts = try hosts(of: overview)

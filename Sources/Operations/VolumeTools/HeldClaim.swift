@@ -44,7 +44,7 @@ struct HeldClaim {
         while let refusal = try submit(claim) {
             let failure = MartletError(.refusedAsUnsafe, "\(refusal)")
             guard refusal.cause == .claimed, BootClock.now() < end else { throw failure }
-            let clients = fileSystem.ownKey == nil ? try fileSystem.admin.clients() : []
+            let clients = fileSystem.isOperator ? try fileSystem.admin.clients() : []
             let view = clients.first { $0.session.rawValue == refusal.subject }
             if last?.holder != refusal.subject {
                 Warnings.report(

@@ -101,13 +101,19 @@ package struct VolumeService: Sendable {
     package func resolve(_ path: RemotePath, followLast: Bool = true) throws(MartletError)
         -> Attributes
     {
-        try attempt(path.text) { () throws(FileError) in
+        try fileSystem.requireFiles()
+        return try attempt(path.text) { () throws(FileError) in
             try caller.resolve(path.bytes, followLast: followLast, cancellation)
         }
     }
 
     /// The volume whose directory is `path`.
     package func volume(at path: RemotePath) throws(MartletError) -> VolumeStatus {
+        if fileSystem.ownKey?.reachesFiles == false,
+            let listed = try list().volumes.first(where: { $0.path == path.bytes })
+        {
+            return listed
+        }
         let found = try resolve(path)
         if let own = try list(at: found.inode).volumes.first { return own }
         let enclosing = try status(of: found.volume)
@@ -195,7 +201,10 @@ package struct VolumeService: Sendable {
             }
         } catch {
             if error == .quota, case .snapshot = change { return Refusal(.metadataLimit, 0) }
-            throw MartletError(file: error, what)
+            guard error == .notSupported else { throw MartletError(file: error, what) }
+            throw MartletError(
+                .refusedAsUnsafe,
+                "\(what): finish the upgrade of all servers first (martlet health)")
         }
     }
 

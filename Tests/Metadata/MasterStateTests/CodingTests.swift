@@ -68,7 +68,8 @@ private let samples: [Command.Action] = {
                     JudgedChunk(place: LayoutChunk(chunk: cut.chunk, set: cut.set), verdict: .lost)
                 ], closed: [cut.set])),
         .freeLease(SessionID(rawValue: 3), VolumeID(rawValue: 4)),
-        .freeLocks(SessionID(rawValue: 3)),
+        .freeLocks(SessionID(rawValue: 3)), .useKey(7, from: "10.0.0.1"),
+        .advanceLocks(by: .seconds(3), since: Timestamp(nanoseconds: 4)),
         .exemptSessions(conversion: 3, [SessionID(rawValue: 4)]),
         .adoptSet(
             configuration, base: Epoch(rawValue: 5),

@@ -43,7 +43,7 @@ func queriesWithoutThreads() async {
         try refuseThreads()
         var message = ""
         do throws(MartletError) {
-            _ = try backend.run(.status, subject: "")
+            _ = try backend.run(.status, subject: "", key: 0)
         } catch {
             message = error.message
         }

@@ -93,7 +93,7 @@ extension Cell {
         try Cell.with(mounted: false) { cell in
             let dump = cell.folder + "/dump"
             try cell.expectExit(0, ["meta", "discard"], saying: "nothing to discard")
-            try cell.shell("for key in leaked valid; do m key new $key -o $key.key; done")
+            try cell.shell("for key in leaked valid; do m key new $key --path / -o $key.key; done")
             try cell.martlet("meta", "dump", dump)
             try cell.martlet("key", "revoke", "leaked")
             try cell.martlet("put", dump, "/in-a-known-set")

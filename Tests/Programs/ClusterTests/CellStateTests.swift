@@ -62,7 +62,9 @@ extension Cell {
     func diagnostics() throws {
         try Cell.withHosts(servers: 3) { cell, network in
             try cell.expectOutput(of: "client", "list", has: "(cell)", network.address("client-1"))
-            try cell.martlet("key", "new", "batch", "--for", "1h", "-o", cell.folder + "/batch.key")
+            try cell.martlet(
+                "key", "new", "batch", "--path", "/", "--for", "1h", "-o",
+                cell.folder + "/batch.key")
             try cell.expectOutput(of: "health", has: "KEY_EXPIRING: key batch expires in")
             try cell.martlet("key", "revoke", "batch")
 

@@ -82,7 +82,7 @@ enum CopyScripts {
     /// client key.
     static func users(master: String) -> String {
         #"""
-        exec 9< $M; test -e user.key || $M key new user -o user.key; chmod 644 user.key
+        exec 9< $M; test -e user.key || $M key new user --path / -o user.key; chmod 644 user.key
         as() { setpriv --reuid $1 --regid 100 --groups $2 /proc/self/fd/9 "${@:3}" \
             --cell \#(master) --key $W/user.key; }
         ann() { as 1001 100,200 "$@"; }; bob() { as 1002 100 "$@"; }

@@ -8,7 +8,8 @@ extension Cell {
     /// Makes a client's key; its file.
     fileprivate func key(_ name: String, _ options: String...) throws -> String {
         let file = "\(folder)/\(name).key"
-        try expect(0, "", ["key", "new", name, "-o", file] + options)
+        let reach = options.contains("--path") ? [] : ["--path", "/"]
+        try expect(0, "", ["key", "new", name, "-o", file] + reach + options)
         return file
     }
     fileprivate func expect(
@@ -123,9 +124,9 @@ extension Cell {
             try cell.expect(7, "servers need", ["chunkserver", "serve"] + serve + team)
             #expect(
                 try cell.martlet("key", "list", "--json").output.contains("\"read_only\": true"))
-            let new = ["-o", cell.folder + "/new"]
+            let new = ["-o", cell.folder + "/new", "--path", "/"]
             try cell.expect(9, "name already exists", ["key", "new", "team"] + new)
-            try cell.expect(8, "No such file", ["key", "new", "x", "--path", "/none"] + new)
+            try cell.expect(8, "No such file", ["key", "new", "x"] + new + ["--path", "/none"])
             try cell.expect(2, "letters", ["key", "new", "../x"] + new)
             try cell.expect(2, "a duration", ["key", "new", "x", "--for", "soon"] + new)
             #expect(access(new[1], F_OK) != 0)

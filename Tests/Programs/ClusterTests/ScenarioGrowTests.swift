@@ -95,7 +95,7 @@ import Testing
     /// Upgrades the masters, and then the chunk servers. The switch must wait for the last one.
     private func upgradeServers(_ scenario: Scenario) throws {
         let cell = scenario.cell
-        let newCommand = "m key new app --s3 1:1 --umask 022 -o app.key"
+        let newCommand = "m key new app --path / --s3 1:1 --umask 022 -o app.key"
         func isSwitched() throws -> Bool {
             try cell.martlet("events").output.contains("log format \(Release.current.format)")
         }

@@ -147,7 +147,7 @@ def keys(stage):
     assert "1:1234" in martlet("key", "list")
     Client(stage.s3.port, key)("GET", "/").ok()
 
-    martlet("key", "new", f"{name}-plain", "-o", file.with_name("plain"))
+    martlet("key", "new", f"{name}-plain", "--path", "/", "-o", file.with_name("plain"))
     assert "--s3" in martlet("s3", "credentials", f"{name}-plain", status=1)
     assert "client key" in martlet("s3", "credentials", f"{name}-plain", "--key", file, status=7)
 

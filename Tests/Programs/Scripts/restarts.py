@@ -159,7 +159,7 @@ def keeper():
     newer = FOLDER / "newer-kept"
     shutil.copy(PROGRAM, newer)
     key = FOLDER / "kept.key"
-    martlet("key", "new", "kept", "--no-root-squash", "-o", key)
+    martlet("key", "new", "kept", "--path", "/", "--no-root-squash", "-o", key)
     with Mount("kept", f"keeper,key={key}") as mount, Mount("other") as other:
         mount.restart(program=newer)
         key.unlink()
@@ -380,7 +380,7 @@ def exclusive():
     """A mount whose lock has passed to another one ends, and `umount` reports its lost write."""
     martlet("mkdir", "/single")
     source, key = f"{CELL}:/single", FOLDER / "reader.key"
-    martlet("key", "new", "only-reads", "--read-only", "-o", key)
+    martlet("key", "new", "only-reads", "--path", "/", "--read-only", "-o", key)
     (FOLDER / "rival").mkdir()
     rival = "mount", source, FOLDER / "rival", "-o"
     assert "for writers" in martlet(*rival, f"exclusive,key={key}", status=2)

@@ -22,7 +22,9 @@ extension Samples {
                 parent: name(), name: bytes(), newParent: name(), newName: bytes(), flags: [],
                 by: remover()),
             .volume(.restoreDeleted(undeletion)), .volume(.reapplyGoal(name())),
-            .volume(.limitMetadata(name(), 1 << 30)),
+            .volume(.limitMetadata(name(), 1 << 30)), .volume(.unlockSnapshot(name())),
+            .volume(.lockSnapshot(name(), seconds: number())),
+            .volume(.schedule(name(), VolumeSchedule(), lockSeconds: 7)),
         ]
     }
 
@@ -51,7 +53,13 @@ extension Samples {
         var probe = DirectoryProbe(volume: name(), children: [nil, attributes()])
         (probe.obstacle, probe.rooms) = (.mirror, [DirectoryProbe.Room(name(), free: .unlimited)])
         let shortfall = GoalShortfall(volume: name(), replicas: 1, goal: 3, isMoving: flag())
+        var locked = VolumeSnapshot(
+            id: name(), volume: name(), name: "s", kind: .daily, identity: 1)
+        var volume = VolumeStatus(Volume(id: name(), root: name(), parent: name()), path: bytes())
+        (locked.lockedUntil, volume.volume.lockSeconds) = (time(), 7)
         return [
+            .volume(.snapshotDetails([locked])),
+            .volume(.volumeDetails([volume], next: nil, isEnabled: true, conflict: nil)),
             .volume(.deletedEntries([entry], next: deletedKey())), .volume(.probe(probe)),
             .volume(.spaceWait(seconds: number())), .volume(.lostFiles([name()])),
             .volume(.shortfalls([shortfall], next: 7)),

@@ -124,6 +124,10 @@ extension Samples {
             Sample(MetadataRequest(session: .none, query: .admin(.cell(.keyUse(after: 7))))),
             Sample(MetadataReply.cell(.keys([listed(ClientKey.self)]))),
             Sample(MetadataReply.cell(.keyUse([listed(KeyUse.self)]))),
+            Sample(MetadataRequest(session: .none, query: .admin(.cell(.keyActivity([7]))))),
+            Sample(MetadataRequest(session: .none, query: .admin(.cell(.keySecrets(7))))),
+            Sample(MetadataReply.cell(.keyActivity([listed(KeyActivity.self)]))),
+            Sample(MetadataReply.cell(.keySecrets([listed(IssuedSecret.self)]))),
             Sample(listed(HostReport.self)), Sample(listed(MediumOrder.self)),
             Sample(KeyReport(fingerprints: [number(), number()])),
             Sample(

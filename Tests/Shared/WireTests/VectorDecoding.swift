@@ -80,9 +80,12 @@ struct VectorCoding {
                 let place = (range.inode, range.path, range.set, range.offset, range.length)
                 return leaves((place, range.kind == .lost))
             }
+            // Protocol 8 has a flag in place of the role.
+            if let role = value as? ClientKey.Role { return leaves(role == .volumes) }
             let children = Mirror(reflecting: value).children.filter {
                 !(value is SetConfiguration && $0.label == "isLost")
                     && !["isMediumFixed", "isDoubted", "hasLostBlocks"].contains($0.label)
+                    && !($0.label == "lockSeconds" && $0.value as? UInt32 == 0)
                     && !($0.value is ColdBarriers || $0.value as? StripeID == StripeID.none)
             }
             guard children.isEmpty else { return children.flatMap { leaves($0.value) } }

@@ -20,6 +20,8 @@ package enum MetadataItem: UInt8, Comparable {
     case volumeStorage, codingSettings, layerStamp, stripeGroup, stripe, encoding
     case diskMedium
     case inquiry, failedChunk, clearedChunk
+    case scheduleLock, lockClock, snapshotLock
+    case keyActivity
 
     package static func < (left: Self, right: Self) -> Bool { left.rawValue < right.rawValue }
 }

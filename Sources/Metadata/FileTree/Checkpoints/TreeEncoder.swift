@@ -124,12 +124,14 @@ extension TreeEncoder {
             }
         }
         for notes in tree.volumes.notes { sum.add(notes.encode) }
-        writer = MetadataWriter(from: .volumeStorage)
-        while let stage = writer.stage, stage <= .encoding {
-            encoder.encodeNext(of: tree, into: &writer)
-            guard writer.count > 0 else { continue }
-            let item = writer.takeBlock(writer.count)
-            sum.add { $0.append(item) }
+        for items in [MetadataItem.volumeStorage ... .encoding, .scheduleLock ... .snapshotLock] {
+            writer = MetadataWriter(from: items.lowerBound)
+            while let stage = writer.stage, items.contains(stage) {
+                encoder.encodeNext(of: tree, into: &writer)
+                guard writer.count > 0 else { continue }
+                let item = writer.takeBlock(writer.count)
+                sum.add { $0.append(item) }
+            }
         }
     }
 

@@ -59,12 +59,18 @@ struct VolumeItemEncoder: Sendable {
         case .stripeGroup: writer.walk(tree.stripes.groups) { $0.put($1) }
         case .stripe: writer.walk(tree.stripes.entries) { $0.put($1) }
         case .encoding: writer.walk(tree.stripes.encodings) { $0.put($1) }
+        case .scheduleLock:
+            writer.walk(
+                tree.volumes.entries, where: { $0.volume.lockSeconds > 0 },
+                { $0.put($1.key, $1.volume.lockSeconds) })
+        case .lockClock: writer.writeOnce(tree.snapshots.locks.clock) { $0.put($1) }
+        case .snapshotLock: writer.walk(tree.snapshots.locks.all) { $0.put($1) }
         case .head, .inode, .directory, .name, .target, .attributes, .place, .cuts, .session,
             .reply, .holding, .server, .disk, .set, .operations, .released, .drop, .load,
             .loadedSet, .lock, .reservation, .settings, .facts, .event, .key, .restrictedSession,
             .policy, .expiredKey, .planThreshold, .archive, .pinnedLayer, .predecessor,
             .discardedSet, .calendar, .absentDisk, .elections, .archiveChunk, .diskMedium, .inquiry,
-            .failedChunk, .clearedChunk, nil:
+            .failedChunk, .clearedChunk, .keyActivity, nil:
             preconditionFailure("not an item of volumes")
         }
     }
@@ -125,12 +131,13 @@ enum VolumeItemDecoder {
         case .claim: tree.volumes.claims.insert(try reader.get())
         case .volumeStorage, .codingSettings, .layerStamp, .stripeGroup, .stripe, .encoding:
             return try readStorage(item, &reader, &tree)
+        case .scheduleLock, .lockClock, .snapshotLock: return try readLock(item, &reader, &tree)
         case .head, .inode, .directory, .name, .target, .attributes, .place, .cuts, .session,
             .reply, .holding, .server, .disk, .set, .operations, .released, .drop, .load,
             .loadedSet, .lock, .reservation, .settings, .facts, .event, .key, .restrictedSession,
             .policy, .expiredKey, .planThreshold, .archive, .pinnedLayer, .predecessor,
             .discardedSet, .calendar, .absentDisk, .elections, .archiveChunk, .diskMedium, .inquiry,
-            .failedChunk, .clearedChunk:
+            .failedChunk, .clearedChunk, .keyActivity:
             return false
         }
         return true
@@ -165,6 +172,24 @@ enum VolumeItemDecoder {
             tree.layers.stripes.add(encoding)
         }
         return true
+    }
+
+    private static func readLock(
+        _ item: MetadataItem, _ reader: inout ByteReader, _ tree: inout FileTree
+    ) throws(DecodeError) -> Bool {
+        switch item {
+        case .scheduleLock:
+            let (id, seconds): (VolumeID, UInt32) = try (reader.get(), reader.get())
+            tree.volumes.update(id) { $0.lockSeconds = seconds }
+            return tree.volumes[id]?.isScheduleWithinLimit == true
+        case .lockClock:
+            tree.snapshots.locks.restore(try RetentionLocks.Clock(from: &reader))
+            return true
+        default:
+            let lock: RetentionLocks.Lock = try reader.get()
+            return tree.snapshots[lock.key]?.kind ?? .temporary != .temporary
+                && tree.snapshots.locks.restore(lock)
+        }
     }
 
     private static func readRow(

@@ -1,6 +1,8 @@
 // The snapshots of all volumes.
 //
-// Invariant: no two snapshots in the table have the same handle, and no handle is 0.
+// Invariants:
+//  1. No two snapshots in the table have the same handle, and no handle is 0.
+//  2. Only `hide` removes a snapshot, and never a locked one (V40).
 
 package import Base
 
@@ -34,6 +36,7 @@ package struct SnapshotTable: Sendable {
     /// Both in ascending order.
     private(set) var removed: [BarrierNumber] = []
     private var temporary: [BarrierNumber] = []
+    @Indirect package internal(set) var locks = RetentionLocks()
 
     package subscript(id: BarrierNumber) -> VolumeSnapshot? {
         entries[id].flatMap { $0.isRemoved ? nil : $0.snapshot }
@@ -94,6 +97,7 @@ package struct SnapshotTable: Sendable {
 
     mutating func hide(_ id: BarrierNumber) {
         guard let volume = self[id]?.volume else { return }
+        precondition(!locks.contains(id), "a locked snapshot is removed")
         entries.update(id) { $0.isRemoved = true }
         let rest = ids(of: volume).filter { $0 != id }
         if rest.isEmpty { lists.remove(volume) } else { lists.insert(List(key: volume, ids: rest)) }

@@ -17,7 +17,7 @@ package struct CellCalendar: Hashable, Coded {
     package func latestDate(at time: Timestamp) -> Timestamp { time + peak }
 
     /// An election advances the log's time to the wall clock. A date that was ahead stays.
-    package mutating func absorb(_ jump: Interval) {
+    mutating func absorb(_ jump: Interval) {
         offset = max(min(offset, .zero), offset + jump * -1)
         peak = max(.zero, peak + jump * -1)
     }

@@ -7,11 +7,11 @@ extension FileTree {
     /// orphans stay accessible wherever they are now, because the client cannot know that an
     /// ancestor has moved.
     package func reaches(_ inode: InodeID, with key: ClientKey, by session: SessionID) -> Bool {
-        if inode.isHistorical, !key.isToken {
+        if inode.isHistorical, key.reachesFiles {
             return (try? HistoricalInode(inode, in: self))?.isReached(with: key, by: session)
                 == true
         }
-        guard !key.isToken, let slot = inodes.find(inode) else { return false }
+        guard key.reachesFiles, let slot = inodes.find(inode) else { return false }
         if inode == key.root || isHeld(inode, by: session) { return true }
         let record = inodes[slot]
         if record.kind == .directory { return isOpen(InodeID(rawValue: record.place), to: key) }

@@ -152,7 +152,7 @@ package struct DeletedAccess {
     /// The change as it is executed for the caller. The rules for all changes apply afterwards.
     package func permitted(_ change: VolumeChange) throws(FileError) -> VolumeChange {
         guard var undeletion = change.undeletion, !isUnrestricted, key?.isReadOnly != true,
-            key?.isToken != true
+            key?.reachesFiles != false
         else { return change }
         switch undeletion.source {
         case .deleted(let row):

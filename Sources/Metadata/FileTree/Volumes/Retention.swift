@@ -42,12 +42,13 @@ extension FileTree {
         for old in surplus(kind, in: id, beyond: Int(kept)) { snapshots.hide(old) }
     }
 
-    /// The snapshots of a kind that precede the newest `kept`, and that nobody holds or reads.
+    /// The snapshots of a kind that precede the newest `kept`, and that nothing keeps.
     private func surplus(_ kind: VolumeSnapshot.Kind, in id: VolumeID, beyond kept: Int)
         -> [BarrierNumber]
     {
         snapshots.all(of: id).filter { $0.kind == kind }.dropLast(kept)
             .filter { $0.holds.isEmpty && volumes.claims.reader(of: $0.id) == nil }.map { $0.id }
+            .filter { !snapshots.locks.contains($0) }
     }
 
     /// Applies a change that may alter the schedule. A new kind is due at once. The snapshots of a
@@ -81,7 +82,7 @@ extension FileTree {
         -> Int
     {
         let since = min(time, max(volume.dueTimes[kind], volumes.counters.clockJump))
-        return 1 + Int((time - since).wholeSeconds) / kind.longestPeriodSeconds
+        return 1 + Int((time - since).wholeSeconds) / kind.periodSeconds.upperBound
     }
 
     /// The snapshots that expire although a limit stops the schedule. The newest of a kind stays.
@@ -132,17 +133,6 @@ extension FileTree {
         guard mirror.incoming == 0, mirror.base != .none else { return }
         for kind in VolumeSnapshot.Kind.scheduled where volume.schedule.kept[kind] > 0 {
             expire(kind, in: id)
-        }
-    }
-}
-
-extension VolumeSnapshot.Kind {
-    fileprivate var longestPeriodSeconds: Int {
-        switch self {
-        case .daily: 86_400
-        case .weekly: 7 * 86_400
-        case .monthly: 31 * 86_400
-        default: 3_600
         }
     }
 }

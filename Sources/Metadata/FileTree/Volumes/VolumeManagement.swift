@@ -72,7 +72,7 @@ extension FileTree {
             case .configure(let id, let new):
                 var changed = try active(id)
                 let old = exchange(&changed.settings, with: new).quota
-                guard changed.schedule.isWithinLimit else { throw Refusal(.tooManySnapshots, 0) }
+                guard changed.isScheduleWithinLimit else { throw Refusal(.tooManySnapshots, 0) }
                 let used = volumes.entries[id].map(volumes.committed) ?? .zero
                 if new.quota.bytes < min(old.bytes, used.bytes) {
                     throw Refusal(.bytesAboveQuota, used.bytes)
@@ -160,19 +160,17 @@ extension FileTree {
             if kind == .temporary { new.session = session }
             let isAdded = snapshots.append(SnapshotTable.Entry(new))
             precondition(isAdded, "barrier numbers ascend")
+            lockBySchedule(id)
             if kind == .manual { note(.snapshotCreated, of: volume, name + "/") }
         case .removeSnapshot(let id):
             guard let old = snapshots[id] else { throw Refusal(.unknownSnapshot, 0) }
+            guard !snapshots.locks.contains(id) else { throw Refusal(.snapshotLocked, 0) }
             guard old.holds.isEmpty else { throw Refusal(.snapshotHeld, 0) }
             snapshots.hide(id)
             if old.kind != .temporary { note(.snapshotRemoved, of: old.volume, old.name + "/") }
-        case .hold(let id, let tag, let isHeld):
-            guard let old = snapshots[id] else { throw Refusal(.unknownSnapshot, 0) }
-            let holds =
-                (old.holds.filter { !$0.utf8.elementsEqual(tag.utf8) } + (isHeld ? [tag] : []))
-                .sorted { $0.utf8.lexicographicallyPrecedes($1.utf8) }
-            guard holds.count <= Limits.holds else { throw Refusal(.tooManyHolds, 0) }
-            snapshots.update(id) { $0.holds = holds }
+        case .hold(let id, let tag, let isHeld): try setHold(tag, on: id, isHeld)
+        case .lockSnapshot(let id, let seconds): try lock(id, for: seconds)
+        case .unlockSnapshot(let id): try unlock(id)
         case .mirror(let id, var state):
             if state == nil, volumes[id]?.mirror != nil { note(.volumePromoted, of: id) }
             state?.receiver = session
@@ -191,12 +189,12 @@ extension FileTree {
             snapshots.update(id) {
                 ($0.name, $0.supplement, $0.identity, $0.session) = (name, origin, identity, .none)
             }
+            lockBySchedule(id)
             if origin.kind == .manual, let volume = snapshots[id]?.volume {
                 note(.snapshotCreated, of: volume, name + "/")
             }
-        case .schedule(let id, let schedule):
-            guard try active(id).schedule != schedule else { return }
-            changeSettings(of: id) { $0.schedule = schedule }
+        case .schedule(let id, let schedule, let seconds):
+            try setSchedule(of: id, schedule, lockSeconds: seconds)
         case .limitMetadata(let id, let bytes):
             guard try active(id).supplement.metadataLimit != bytes else { return }
             changeSettings(of: id) { $0.supplement.metadataLimit = bytes }
@@ -205,6 +203,26 @@ extension FileTree {
         case .setStorage(let id, let options): try setStorage(options, of: id)
         default: preconditionFailure("not an operator's change")
         }
+    }
+
+    private mutating func setHold(_ tag: String, on id: BarrierNumber, _ isHeld: Bool)
+        throws(Refusal)
+    {
+        guard let old = snapshots[id] else { throw Refusal(.unknownSnapshot, 0) }
+        let holds = (old.holds.filter { !$0.utf8.elementsEqual(tag.utf8) } + (isHeld ? [tag] : []))
+            .sorted { $0.utf8.lexicographicallyPrecedes($1.utf8) }
+        guard holds.count <= Limits.holds else { throw Refusal(.tooManyHolds, 0) }
+        snapshots.update(id) { $0.holds = holds }
+    }
+
+    private mutating func setSchedule(
+        of id: VolumeID, _ schedule: VolumeSchedule, lockSeconds: UInt32?
+    ) throws(Refusal) {
+        let old = try active(id)
+        var new = old
+        (new.schedule, new.lockSeconds) = (schedule, lockSeconds ?? old.lockSeconds)
+        guard new.isScheduleWithinLimit else { throw Refusal(.tooManySnapshots, 0) }
+        if new != old { changeSettings(of: id) { $0 = new } }
     }
 
     private mutating func createVolume(at directory: InodeID) throws(Refusal) {
@@ -235,7 +253,7 @@ extension FileTree {
         }
         volumes.update(id) {
             ($0.settings, $0.mirror, $0.supplement) = (VolumeSettings(), nil, Volume.Supplement())
-            $0.storage = StorageOptions()
+            ($0.storage, $0.lockSeconds) = (StorageOptions(), 0)
         }
         Conversions.begin(volume, isRemoval: true, &self)
     }

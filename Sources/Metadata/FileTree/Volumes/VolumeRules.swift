@@ -278,7 +278,8 @@ extension VolumeChange {
             return VolumeSnapshot.isName(name) && origin.isValid && identity != 0 ? nil : .invalid
         case .claim(.clone(let place, _, _)?): return nameFault(place.name)
         case .setStorage(_, let options): return options.isValid ? nil : .invalid
-        case .schedule(_, let schedule): return schedule.isWithinLimit ? nil : .invalid
+        case .schedule(_, let schedule, _): return schedule.isWithinLimit ? nil : .invalid
+        case .lockSnapshot(_, let seconds): return seconds > 0 ? nil : .invalid
         case .hold(_, let tag, _): return VolumeSnapshot.isName(tag) ? nil : .invalid
         case .configure(_, let settings):
             guard (1...Limits.volumeGoal).contains(settings.goal ?? 1),

@@ -30,9 +30,10 @@ extension FileTree {
         switch change {
         case .openSession, .renewSession, .closeSession, .releaseOrphans, .unlock: return change
         case .volume(.release), .volume(.refreshed), .succeed: return change
+        // `MasterState` checks the operations of an administrator.
         case .operate: throw .notPermitted
-        case .volume(let inner) where inner.needsCellKey:
-            if let error = refusal(ofManagement: inner, with: key) { throw error }
+        case .volume(let inner) where inner.isManagement:
+            if let error = refusal(ofManagement: inner, with: key, by: session) { throw error }
             return change
         case .reserve(let count): return .reserve(writes ? count : 0)
         case .access(let accesses):

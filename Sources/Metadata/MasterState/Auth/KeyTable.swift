@@ -57,6 +57,9 @@ package struct KeyTable: Sendable {
     /// Client keys that an operator can still renew, oldest first.
     package private(set) var expiredKeys: [ClientKey] = []
     package private(set) var list = VersionedKeyList()
+    @Indirect package internal(set) var history = KeyHistory()
+    /// The live keys that may read the state of the cell.
+    package private(set) var observers: Set<UInt64> = []
     private var names = OrderedTable<Named<UInt64>>()
     private var expiredNames = OrderedTable<Named<ClientKey>>()
     private var deadlines = OrderedTable<KeyDeadline>()
@@ -102,6 +105,7 @@ package struct KeyTable: Sendable {
         }
         keys.insert(key)
         list.insert(key.id)
+        if key.role.observesCell { observers.insert(key.id) }
         names.insert(Named(key: key.name, value: key.id))
         if key.until > .zero { deadlines.insert(KeyDeadline(key)) }
     }
@@ -110,6 +114,8 @@ package struct KeyTable: Sendable {
     @discardableResult private mutating func erase(_ id: UInt64) -> Bool {
         guard let key = keys.remove(id) else { return false }
         list.remove(id)
+        observers.remove(id)
+        if expiredNames[key.name]?.value.id != id { history.forget(id) }
         names.remove(key.name)
         deadlines.remove(KeyDeadline(key))
         if key.isToken { tokenCount -= 1 }
@@ -160,8 +166,8 @@ package struct KeyTable: Sendable {
         guard (1...ClientKey.nameLength).contains(key.name.utf8.count), key.id != 0,
             key.path.utf8.count <= ClientKey.pathLength, key.user == .none,
             key.sealed.count <= ClientKey.sealedLength,
-            !key.managesVolumes || rules.has(.volumeKeys) && !key.isReadOnly && !key.isToken,
-            key.owner == nil || rules.has(.keyOwners) && !key.isToken,
+            key.isConsistent, key.role == .files || rules.has(key.role.rule),
+            key.owner == nil || rules.has(.keyOwners),
             key.owner?.umask ?? 0 <= 0o777, !key.hasEnded(at: time)
         else { throw Refusal(.badSetting, 0) }
         guard !keys.contains(key.id), !names.contains(key.name) else {
@@ -197,7 +203,7 @@ package struct KeyTable: Sendable {
         }
         let limit = !rules.has(.keyLists) ? ClientKey.bound : ClientKey.limit
         let excess = max(0, expiredKeys.count - limit)
-        for key in expiredKeys.prefix(excess) { expiredNames.remove(key.name) }
+        for key in expiredKeys.prefix(excess) { _ = removeExpiredName(key.name) }
         expiredKeys.removeFirst(excess)
     }
 
@@ -208,9 +214,28 @@ package struct KeyTable: Sendable {
 
     /// Returns whether an expired key had this name.
     mutating func forgetExpiredKey(_ name: String) -> Bool {
-        guard expiredNames.remove(name) != nil else { return false }
+        guard removeExpiredName(name) else { return false }
         expiredKeys.removeAll { $0.name == name }
         return true
+    }
+
+    private mutating func removeExpiredName(_ name: String) -> Bool {
+        guard let key = expiredNames.remove(name)?.value else { return false }
+        if !keys.contains(key.id) { history.forget(key.id) }
+        return true
+    }
+
+    /// The live key with this name, or else the expired one.
+    func renewableKey(named name: String) -> ClientKey? {
+        key(named: name) ?? expiredNames[name]?.value
+    }
+
+    mutating func noteUse(
+        of id: UInt64, from address: String, at time: Timestamp, _ events: inout EventLog
+    ) {
+        guard let key = keys[id], history.record(KeyActivity(key: id, time: time, address: address))
+        else { return }
+        events.note(.keyUsed, 0, "\(key.name) \(address)")
     }
 
     mutating func renew(

@@ -1,41 +1,77 @@
-// The right of a client key to manage the volumes strictly below its directory (S12).
+// The rights of client keys on volumes and snapshots (S12).
 //
-// The volume of the key's own directory and those that enclose it stay with the cell key. Their
-// quotas therefore bound everything that the key creates.
+//   role      volumes                           changes
+//   volumes   strictly below its directory      settings, snapshots and purges
+//   backup    at and below its directory        takes and holds snapshots
+//   admin     all                               all but the layer worker's, and unlocking
+//   monitor   all                               none
+//
+// The volume of a `volumes` key's own directory and those that enclose it stay with the operators.
+// Their quotas therefore bound everything that the key creates.
 
 package import Base
 package import FileTree
 
 extension FileTree {
-    /// Whether the key manages the volume. A delegation does not extend this right.
+    /// Whether the key's role covers the volume. A delegation does not extend this right.
     package func isManaged(_ id: VolumeID, by key: ClientKey) -> Bool {
         volumes[id].map { isManaged(directory: $0.root, by: key) } ?? false
     }
 
     private func isManaged(directory: InodeID, by key: ClientKey) -> Bool {
-        key.managesVolumes && directory != key.root && !directory.isHistorical
-            && reaches(directory, with: key, by: .none)
+        guard !directory.isHistorical else { return false }
+        return switch key.role {
+        case .files: false
+        case .volumes: directory != key.root && reaches(directory, with: key, by: .none)
+        case .backup: reaches(directory, with: key, by: .none)
+        case .monitor, .admin: true
+        }
     }
 
-    /// Why a client key may not make a change that otherwise needs the cell key; nil if it may. A
-    /// volume or snapshot outside the key's directory is stale, like one that does not exist.
-    package func refusal(ofManagement change: VolumeChange, with key: ClientKey) -> FileError? {
-        guard key.managesVolumes else { return .notPermitted }
+    /// Why a client key may not make a change that manages volumes; nil if it may. A volume or
+    /// snapshot outside the key's directory is stale, like one that does not exist.
+    package func refusal(
+        ofManagement change: VolumeChange, with key: ClientKey, by session: SessionID
+    ) -> FileError? {
+        guard roles(for: change, by: session).contains(key.role) else { return .notPermitted }
+        guard key.role != .admin else { return nil }
         let subjects: Set<VolumeID>
         switch change {
         case .create(let directory): return isManaged(directory: directory, by: key) ? nil : .stale
-        // The first code raises the minimum protocol version of the whole cell.
-        case .setStorage(_, let options) where options.ownCode != nil && !hasCodes:
-            return .notPermitted
         case .configure(let id, _), .remove(let id), .snapshot(let id, _, _, _),
-            .schedule(let id, _), .reapplyGoal(let id), .setStorage(let id, _):
+            .schedule(let id, _, _), .reapplyGoal(let id), .setStorage(let id, _):
             subjects = [id]
         case .removeSnapshot(let id), .hold(let id, _, _):
             subjects = [snapshots[id]?.volume ?? .none]
         case .purge(let rows): subjects = Set(rows.map(\.volume))
-        // Metadata limits protect the masters, and rewrites slow down all their quota checks.
         default: return .notPermitted
         }
         return subjects.allSatisfy { isManaged($0, by: key) } ? nil : .stale
+    }
+
+    private func roles(for change: VolumeChange, by session: SessionID) -> [ClientKey.Role] {
+        switch change {
+        case .snapshot, .hold: [.volumes, .backup, .admin]
+        case .removeSnapshot(let id) where snapshots[id]?.session == session:
+            [.volumes, .backup, .admin]
+        // The first code raises the minimum protocol version of the whole cell.
+        case .setStorage(_, let options) where options.ownCode != nil && !hasCodes: [.admin]
+        case .create, .configure, .remove, .removeSnapshot, .schedule(_, _, nil), .reapplyGoal,
+            .setStorage, .purge:
+            [.volumes, .admin]
+        // A lock takes space that no client key can free.
+        case .lockSnapshot(_, let seconds): seconds <= Limits.administratorLock ? [.admin] : []
+        case .schedule(let id, _, let seconds?):
+            seconds <= max(Limits.administratorLock, volumes[id]?.lockSeconds ?? 0) ? [.admin] : []
+        // Metadata limits protect the masters, and rewrites slow down all their quota checks.
+        case .limitMetadata, .claim, .mirror, .keepSnapshot, .keepSourceSettings: [.admin]
+        // The layer worker's changes replace the data of snapshots.
+        case .unlockSnapshot, .bypass, .freezeCold, .beginEncoding, .finishEncoding,
+            .cancelEncoding, .moveStripe:
+            []
+        case .acquire, .release, .refreshed, .thaw, .overlay, .clone, .cloneContent, .undelete,
+            .restoreDeleted:
+            preconditionFailure("not a change that manages volumes")
+        }
     }
 }

@@ -80,7 +80,8 @@ package struct CheckpointDecoder: Sendable {
             .conversion, .pendingDirectory, .volumeSnapshot, .inodeRow, .nameRow, .contentRow,
             .frozenChunk, .reference, .deletedName, .volumeSupplement, .snapshotOrigin, .claim,
             .concurrentConversion, .conversionVisit, .linkConflict, .volumeNotes, .volumeStorage,
-            .codingSettings, .layerStamp, .stripeGroup, .stripe, .encoding:
+            .codingSettings, .layerStamp, .stripeGroup, .stripe, .encoding, .scheduleLock,
+            .lockClock, .snapshotLock:
             try tree.read(item, &reader)
         case .session:
             session = try state.sessions.readSession(&reader)
@@ -103,6 +104,7 @@ package struct CheckpointDecoder: Sendable {
         case .restrictedSession: try state.keys.readRestrictedSession(&reader, state.sessions)
         case .policy: try state.settings.readPolicy(&reader)
         case .expiredKey: try state.keys.readExpiredKey(&reader)
+        case .keyActivity: try state.keys.history.read(&reader)
         case .archive: try state.archive.read(&reader, of: state.cluster)
         case .archiveChunk: try state.archive.add(reader.get(), of: state.cluster)
         case .pinnedLayer: try state.archive.readPin(&reader)

@@ -74,7 +74,8 @@ package struct CheckpointEncoder: Sendable {
             .conversion, .pendingDirectory, .volumeSnapshot, .inodeRow, .nameRow, .contentRow,
             .frozenChunk, .reference, .deletedName, .volumeSupplement, .snapshotOrigin, .claim,
             .concurrentConversion, .conversionVisit, .linkConflict, .volumeNotes, .volumeStorage,
-            .codingSettings, .layerStamp, .stripeGroup, .stripe, .encoding:
+            .codingSettings, .layerStamp, .stripeGroup, .stripe, .encoding, .scheduleLock,
+            .lockClock, .snapshotLock:
             tree.encodeNext(into: &writer)
         case .session, .reply: encodeSession()
         case .server: writer.walk(state.cluster.servers) { $1.encode(into: &$0) }
@@ -117,6 +118,7 @@ package struct CheckpointEncoder: Sendable {
         case .inquiry: writer.walk(state.doubts.inquiries) { $0.put($1) }
         case .failedChunk: writer.walk(state.doubts.failed) { $0.put($1.judged) }
         case .clearedChunk: writer.walk(state.doubts.cleared) { $0.put($1.judged) }
+        case .keyActivity: writer.walk(state.keys.history.entries) { $0.put($1) }
         case .planThreshold: writer.writeOnce(state.rebalancer.threshold) { $0.write($1) }
         }
     }

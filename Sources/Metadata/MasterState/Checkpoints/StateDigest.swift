@@ -52,6 +52,7 @@ extension MasterState {
         for inquiry in doubts.inquiries { sum.add(inquiry.encode) }
         for entry in doubts.failed { sum.add(entry.judged.encode) }
         for entry in doubts.cleared { sum.add(entry.judged.encode) }
+        for entry in keys.history.entries { sum.add(entry.encode) }
         return sum.finish()
     }
 }

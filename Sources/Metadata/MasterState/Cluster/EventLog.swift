@@ -61,6 +61,11 @@ package struct EventLog: Sendable {
         if all.count > CellEvent.kept { all.removeFirst(CellEvent.kept / 16) }
     }
 
+    /// Appends an event that the leader has observed.
+    mutating func record(_ kind: CellEvent.Kind, _ subject: UInt64, _ name: String) {
+        note(kind, subject, name, merges: kind == .copyAbandoned || kind == .clientLostWrites)
+    }
+
     mutating func read(_ reader: inout ByteReader) throws(DecodeError) {
         let event = try CellEvent(from: &reader)
         guard all.last.map({ $0.number + 1 == event.number }) ?? true, event.number < .max / 2,

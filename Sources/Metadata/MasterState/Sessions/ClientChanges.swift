@@ -43,6 +43,9 @@ extension MasterState {
             key = key.map { tree.key($0, forLeaseOf: id) }
         }
         guard let key else { return change }
+        if key.role == .admin, case .operate(let operation) = change, isRoutine(operation) {
+            return change
+        }
         return try tree.permitted(change, with: key, by: session)
     }
 

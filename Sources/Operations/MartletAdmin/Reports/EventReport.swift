@@ -93,15 +93,9 @@ extension CellEvent {
         case .trashEmptied: "the deletion of stray replicas was requested"
         case .format: "all servers support log format \(subject)"
         case .adoption: "martlet meta adopt was run to bring the restored sets online"
-        case .keyMade: "key \(name) was created"
-        case .keyRenewed:
-            "key \(name) was renewed " + (subject == 0 ? "without expiry" : "for \(duration)")
-        case .keyExpired: "key \(name) expired"
-        case .keyRevoked: "key \(name) was revoked or expired, which ended its sessions"
-        case .joined: "a host joined with \(name)"
-        case .joinedFrom: "\(name.prefix { $0 != " " }) was used from\(name.drop { $0 != " " })"
-        case .rotationStarted: "key rotation started: servers accept the old and the new cell key"
-        case .rotationFinished: "key rotation finished: every running server accepts one cell key"
+        case .keyMade, .keyRenewed, .keyExpired, .keyRevoked, .keyUsed, .joined, .joinedFrom,
+            .rotationStarted, .rotationFinished:
+            keySentence
         case .volumeCreated: "volume \(show(name)) was created"
         case .volumeChanged: "the settings of volume \(show(name)) were changed"
         case .volumeRemoved: "volume \(show(name)) became an ordinary directory"
@@ -110,9 +104,28 @@ extension CellEvent {
             "deleted files of volume \(show(name)) were purged early to free space or memory"
         case .snapshotCreated: "\(snapshot(show)) was taken"
         case .snapshotRemoved: "\(snapshot(show)) was removed"
+        case .snapshotLocked: "\(snapshot(show)) was locked"
+        case .snapshotUnlocked: "the lock of \(snapshot(show)) was lifted"
         case .snapshotMissed: "the scheduled \(snapshot(show)) could not be taken"
         case .copiesLeft, .copiesMade, .replicasRemoved, .shardsRebuilding, .shardsRebuilt:
             preconditionFailure("counts sets")
+        }
+    }
+    private var keySentence: String {
+        switch kind {
+        case .keyMade: "key \(name) was created"
+        case .keyRenewed:
+            "key \(name) was renewed "
+                + (subject == 0 ? "without expiry" : "for \(Amounts.duration(subject))")
+        case .keyExpired: "key \(name) expired"
+        case .keyRevoked: "key \(name) was revoked or expired, which ended its sessions"
+        case .joined: "a host joined with \(name)"
+        case .joinedFrom: "\(name.prefix { $0 != " " }) was used from\(name.drop { $0 != " " })"
+        case .rotationStarted: "key rotation started: servers accept the old and the new cell key"
+        case .rotationFinished: "key rotation finished: every running server accepts one cell key"
+        case .keyUsed:
+            "key \(name.prefix { $0 != " " }) was first used from\(name.drop { $0 != " " })"
+        default: preconditionFailure("not an event of keys")
         }
     }
     private func snapshot(_ show: NameStyle) -> String {

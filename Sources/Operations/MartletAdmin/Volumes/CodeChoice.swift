@@ -44,11 +44,11 @@ package struct CodeChoice {
     }
 
     package func check(key: ClientKey?) throws(MartletError) {
-        guard isFirst, key != nil else { return }
+        guard isFirst, let key, key.role != .admin else { return }
         throw MartletError(
             .denied,
-            "the first code of a cell needs the cell's key: with that key, run martlet volume set "
-                + "--code \(code) on any volume")
+            "the first code of a cell needs the cell's key or an administrator's: with such a key, "
+                + "run martlet volume set --code \(code) on any volume")
     }
 
     private var lostHosts: Int { code.parity / most }

@@ -20,12 +20,13 @@ package struct SnapshotReport: Report {
     package func text(_ show: NameStyle) -> String {
         guard !snapshots.isEmpty else { return "no snapshots" }
         return table(
-            [["NAME", "TAKEN", "KIND", "SIZE", "FILES", "HOLDS"]]
+            [["NAME", "TAKEN", "KIND", "SIZE", "FILES", "HOLDS", "LOCKED UNTIL"]]
                 + snapshots.map {
                     [
                         show($0.name), Amounts.local($0.taken), "\($0.kind)",
                         Amounts.human($0.usage.bytes), "\($0.usage.files)",
                         $0.holds.isEmpty ? "-" : $0.holds.map(show).joined(separator: ", "),
+                        $0.lockedUntil.map { Amounts.local($0) } ?? "-",
                     ]
                 })
     }
@@ -37,6 +38,7 @@ package struct SnapshotReport: Report {
                 "id": $0.name, "time": Amounts.time($0.taken), "kind": "\($0.kind)",
                 "identity": String($0.identity, radix: 16), "bytes": $0.usage.bytes,
                 "files": $0.usage.files, "holds": $0.holds,
+                "locked_until": $0.lockedUntil.map { Amounts.time($0) },
                 "path": directory.appending(Array($0.name.utf8)).name,
             ])
         }

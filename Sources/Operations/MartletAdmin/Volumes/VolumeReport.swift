@@ -65,8 +65,11 @@ extension VolumeStatus {
 
     fileprivate var columns: [String] {
         let kept = volume.schedule.kept
-        let schedule = VolumeSnapshot.Kind.scheduled.filter { kept[$0] > 0 }
+        var schedule = VolumeSnapshot.Kind.scheduled.filter { kept[$0] > 0 }
             .map { "\(kept[$0]) \($0)" }
+        if volume.lockSeconds > 0 {
+            schedule.append("locked for \(Amounts.duration(UInt64(volume.lockSeconds)))")
+        }
         return [
             Amounts.human(used.bytes) + (quota.bytes.map { " of \(Amounts.human($0))" } ?? ""),
             "\(used.files)" + (quota.files.map { " of \($0)" } ?? ""),
@@ -133,7 +136,7 @@ extension VolumeStatus {
                 "code": options.ownCode?.description, "coded_bytes": storage?.codedBytes ?? 0,
                 "own_code": storage?.options.code.map { $0?.description ?? "none" },
                 "cold_after_seconds": options.coldAfter, "media": Medium.text(options.medium),
-                "cold_media": Medium.text(options.coldMedium),
+                "cold_media": Medium.text(options.coldMedium), "lock_seconds": volume.lockSeconds,
             ])
     }
 }

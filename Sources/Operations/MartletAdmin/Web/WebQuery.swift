@@ -12,6 +12,7 @@ package import MartletKit
 import Platform
 package import Transport
 import VolumeTools
+import Wire
 
 /// The raw values are the routes below /api.
 package enum WebQuery: String, CaseIterable, Sendable {
@@ -45,11 +46,13 @@ package struct WebBackend: Sendable {
         self.keys = keys
     }
 
-    /// Returns the JSON text. Fails with `interrupted` if the query exceeds its time limit.
-    package func run(_ query: WebQuery, subject: String) throws(MartletError) -> String {
+    /// Returns the JSON text. Fails with `interrupted` if the query exceeds its time limit. The
+    /// query runs with the key of this number, so the leader enforces that key's rights.
+    package func run(_ query: WebQuery, subject: String, key: UInt64) throws(MartletError) -> String
+    {
         let json: JSON
         do throws(MartletError) {
-            json = try connected(query.rawValue) { (admin) throws(MartletError) in
+            json = try connected(query.rawValue, key: key) { (admin) throws(MartletError) in
                 try Self.report(query, subject, admin).json
             }
         } catch {
@@ -72,10 +75,11 @@ package struct WebBackend: Sendable {
     }
 
     private func connected<Value>(
-        _ label: String, _ body: (Admin) throws(MartletError) -> Value
+        _ label: String, key: UInt64 = 0, _ body: (Admin) throws(MartletError) -> Value
     ) throws(MartletError) -> Value {
         let end = BootClock.now() + Self.queryLimit
-        let target = try CellTarget(cell, KeyFile(keys.all, of: cell), hosts: masters)
+        let own = keys.all.map { key == 0 ? $0 : $0.clientKey(key) }
+        let target = try CellTarget(cell, KeyFile(own, of: cell), hosts: masters)
         try CellAddress.resolve(masters, within: Self.requestLimit)
         let options = ClientOptions(label: "martlet \(label)", deadline: Self.requestLimit)
         let admin = try Admin(connectingTo: target, options, until: end)

@@ -58,7 +58,7 @@ package struct Mirror {
         try refresh()
         guard volume.volume.mirror != nil else { return nil }
         try save()
-        let received = snapshots.first { $0.identity == state.incoming }
+        let received = snapshots.last { $0.identity == state.incoming }
         if let received { try conclude(received) }
         return received
     }

@@ -3,7 +3,8 @@
 //
 //   damaged base ─► interim snapshot ─► new snapshot with the name and the identity of the base
 //
-// The first step is an ordinary stream, and is undone like one. The second one can be repeated.
+// The first step is an ordinary stream, and is undone like one. The second one can be repeated. A
+// locked base stays, so the new snapshot then gets another name.
 //
 // Invariant: the mirror always has a snapshot with the files of its base, and the holds on it.
 
@@ -13,7 +14,7 @@ import MartletKit
 import Wire
 
 struct MirrorRepair {
-    static let interimName = ".martlet-repair"
+    static let interimName = VolumeSnapshot.repairName
     /// It tells a later run which snapshot of the source the interim one stands for.
     static func interimIdentity(for original: VolumeSnapshot) -> UInt64 { ~original.identity }
 
@@ -76,13 +77,17 @@ struct MirrorRepair {
             guard let original = try source.snapshots(of: volume).first(where: standsFor) else {
                 return
             }
-            if let damaged = mirror.snapshots.first(where: standsFor) {
+            var name = original.name
+            if let damaged = mirror.snapshots.last(where: standsFor), damaged.lockedUntil == nil {
                 try remove(damaged.name, passingHoldsTo: interim, mirror)
+                name = damaged.name
+            } else if mirror.snapshots.contains(where: standsFor) {
+                name = "repaired-\(interim.id.rawValue)"
             }
             try mirror.save { ($0.incoming, $0.position) = (original.identity, .start) }
             let renewed = try target.keep(
                 try target.takeTemporarySnapshot(of: mirror.volume), of: mirror.volume,
-                as: original.name, origin: .init(original.kind, time: original.taken),
+                as: name, origin: .init(original.kind, time: original.taken),
                 identity: original.identity)
             try mirror.conclude(renewed)
         }

@@ -42,6 +42,6 @@ package struct ReplicationPlan {
                 candidates += received.filter { $0.kind == kind }.dropLast(kept)
             }
         }
-        return candidates.filter { $0.holds.isEmpty && !present.contains($0.identity) }
+        return candidates.filter { $0.isRemovable && !present.contains($0.identity) }
     }
 }

@@ -18,7 +18,7 @@ struct StreamAdmission {
     ) throws {
         let (state, volume) = (mirror.state, mirror.volume.volume)
         try Self.checkNames(header, mirror, service)
-        let base = mirror.snapshots.first { $0.identity == header.base }
+        let base = mirror.snapshots.last { $0.identity == header.base }
         let last = mirror.base.map { "; it last received '\($0.name)', so send --from \($0.name)" }
         if header.base != 0, base == nil {
             throw refuse("the volume lacks the snapshot that the stream is based on" + (last ?? ""))
@@ -80,7 +80,7 @@ struct StreamAdmission {
                 "the volume has a file or a snapshot with the reserved name "
                     + "\(Mirror.stagedSnapshot); remove it first")
         }
-        let base = mirror.snapshots.first { $0.identity == header.base }
+        let base = mirror.snapshots.last { $0.identity == header.base }
         for nested in listing.volumes where nested.volume.parent == volume.id {
             try nested.checkWritable()
             guard try !isPresent(nested, in: base, service) else { continue }

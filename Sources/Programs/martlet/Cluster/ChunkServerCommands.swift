@@ -137,7 +137,7 @@ struct ChunkServerCanStop: ParsableCommand {
     var json = false
 
     mutating func run() throws {
-        let admin = try cell.admin("chunkserver can-stop")
+        let admin = try cell.admin("chunkserver can-stop", needs: .monitor)
         defer { admin.close() }
         let report = try StopReport(admin) { (overview) throws(MartletError) in
             try overview.servers(named: servers)

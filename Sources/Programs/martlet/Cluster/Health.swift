@@ -28,7 +28,7 @@ struct Health: ParsableCommand {
     mutating func run() throws {
         let report: HealthReport
         do throws(MartletError) {
-            let admin = try cell.admin("health")
+            let admin = try cell.admin("health", needs: .monitor)
             defer { admin.close() }
             report = try HealthReport(admin, withPaths: !noPaths)
         } catch {

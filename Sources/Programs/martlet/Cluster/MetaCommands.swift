@@ -35,7 +35,7 @@ struct MetaDump: ParsableCommand {
     mutating func run() throws {
         let target = try cell.target()
         let backup = try MetadataBackup(to: file, replacing: force)
-        let admin = try cell.admin("meta dump")
+        let admin = try cell.admin("meta dump", needs: .cell)
         defer { admin.close() }
         print("slot \(try backup.write(admin)) of cell \(target.cell): \(file)")
     }
@@ -215,7 +215,7 @@ struct MetaAdopt: ParsableCommand {
     @OptionGroup var cell: CellOptions
 
     mutating func run() throws {
-        let admin = try cell.admin("meta adopt")
+        let admin = try cell.admin("meta adopt", needs: .cell)
         defer { admin.close() }
         let check = try AdoptionCheck(
             admin, ignoresArchive: ignoreArchive, withoutMissing: withoutMissing,
@@ -244,7 +244,7 @@ struct MetaDiscard: ParsableCommand {
     @OptionGroup var cell: CellOptions
 
     mutating func run() throws {
-        let admin = try cell.admin("meta discard")
+        let admin = try cell.admin("meta discard", needs: .cell)
         defer { admin.close() }
         let plan = try DiscardPlan(admin, ignoresArchive: ignoreArchive, timeout: cell.interval)
         for line in plan.lines { print(line) }

@@ -7,7 +7,7 @@ import MartletKit
 extension CellOptions {
     /// Connects, prints one report, and disconnects.
     func show(_ label: String, asJSON: Bool, _ report: (Admin) throws -> some Report) throws {
-        let admin = try admin(label)
+        let admin = try admin(label, needs: .monitor)
         defer { admin.close() }
         print(try report(admin), asJSON: asJSON)
     }

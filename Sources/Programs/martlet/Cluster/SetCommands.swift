@@ -39,7 +39,7 @@ struct SetAcceptLoss: ParsableCommand {
     }
 
     mutating func run() throws {
-        let admin = try cell.admin("set accept-loss")
+        let admin = try cell.admin("set accept-loss", needs: .cell)
         defer { admin.close() }
         let overview = try admin.overview(
             with: set.map { .named([SetID(rawValue: $0)]) } ?? [.irregular])

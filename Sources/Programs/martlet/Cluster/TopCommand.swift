@@ -47,7 +47,7 @@ struct TopCommand: ParsableCommand {
     }
 
     mutating func run() throws {
-        let admin = try cell.admin("top")
+        let admin = try cell.admin("top", needs: .monitor)
         defer { admin.close() }
         // 32 descriptors remain for other uses.
         let sampler = try TopSampler(

@@ -24,7 +24,7 @@ struct TrashEmpty: ParsableCommand {
     @OptionGroup var cell: CellOptions
 
     mutating func run() throws {
-        let admin = try cell.admin("trash empty")
+        let admin = try cell.admin("trash empty", needs: .cell)
         defer { admin.close() }
         let cleanup = try StrayCleanup(starting: admin)
         let command = "martlet chunkserver list"

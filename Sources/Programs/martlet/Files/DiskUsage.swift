@@ -52,7 +52,7 @@ struct DiskFree: ParsableCommand {
     @OptionGroup var cell: CellOptions
 
     mutating func run() throws {
-        let fileSystem = try cell.admin("df", forFiles: true).fileSystem
+        let fileSystem = try cell.admin("df", needs: .anyKey).fileSystem
         defer { fileSystem.close() }
         let found = try attempt("df") { () throws(FileError) in try fileSystem.statistics() }
         let used = found.capacity - min(found.capacity, found.free)

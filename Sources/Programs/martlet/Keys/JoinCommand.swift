@@ -39,7 +39,7 @@ struct KeyToken: ParsableCommand {
     @OptionGroup var cell: CellOptions
 
     mutating func run() throws {
-        let admin = try cell.admin("key token")
+        let admin = try cell.admin("key token", needs: .cell)
         defer { admin.close() }
         let target = admin.target
         let masters = try attempt("key token") { () throws(FileError) in

@@ -73,7 +73,7 @@ struct KeyRotate: ParsableCommand {
                     : "a rotation is already in progress: copy \(path) to every host, "
                         + "then run `martlet key rotate --finish`")
         }
-        let admin = try cell.admin("key rotate")
+        let admin = try cell.admin("key rotate", needs: .cell)
         defer { admin.close() }
         var steps = try cell.folder() == nil ? ["copy \(path) to every host that has it"] : []
         if finish {

@@ -64,14 +64,14 @@ struct LocalGateway {
                         + "\(Self.root): remove it with `martlet key revoke \(Self.name)`, and "
                         + "repeat this command")
             }
-            return S3Credentials(of: key, in: target)
+            return S3Credentials(of: key, in: target.file(ofKey: key.id))
         }
         let owner = ClientKey.Owner(user: geteuid(), group: getegid())
         let key = ClientKey(
             id: .random(in: 1 ... .max), name: Self.name, root: root.inode, path: Self.root,
             squashesRoot: !owner.hasRootID, owner: owner)
         try admin.perform(.allow(key), Self.name)
-        return S3Credentials(of: key, in: target)
+        return S3Credentials(of: key, in: target.file(ofKey: key.id))
     }
 
     /// Starts the gateway unless it is running, and waits until it listens.

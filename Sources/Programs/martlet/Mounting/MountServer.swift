@@ -107,6 +107,7 @@ struct MountServer {
         let client = try CellOptions.connect(
             to: target, ClientOptions(label: "martlet mount", deadline: limit))
         defer { client.close() }
+        try client.requireFiles()
         if options.system.allowsIDMaps, client.ownKey?.squashesRoot == true {
             throw MartletError(
                 .usage,

@@ -11,7 +11,7 @@ let open = 0;
 
 // The read-only token is in the fragment of the URL that `martlet web` prints.
 function takeKey() {
-  if (!/^#[0-9a-f]{64}$/.test(location.hash)) return;
+  if (!/^#([0-9a-f]{1,16}-)?[0-9a-f]{64}$/.test(location.hash)) return;
   sessionStorage.setItem("key", location.hash.slice(1));
   history.replaceState(null, "", "#/");
 }
@@ -257,7 +257,8 @@ const pages = {
     const link = (page, text, target) => make("a", { href: "#/" + page + "/" + encodeURIComponent(target) }, text);
     const usage = (used, quota, format) => (quota === null ? format(used)
       : make("div", {}, format(used) + " of " + format(quota), usageBar(percent(used, quota))));
-    const schedule = (volume) => ["hourly", "daily", "weekly", "monthly"].filter((kind) => volume[kind] > 0).map((kind) => volume[kind] + " " + kind).join(", ") || "–";
+    const schedule = (volume) => ["hourly", "daily", "weekly", "monthly"].filter((kind) => volume[kind] > 0).map((kind) => volume[kind] + " " + kind)
+      .concat(volume.lock_seconds > 0 ? ["locked for " + duration(volume.lock_seconds)] : []).join(", ") || "–";
     const note = (text) => make("span", { class: "faint" }, text);
     const mirrorCard = (mirror) => card("mirror age", mirror.age_seconds === null ? "–" : duration(mirror.age_seconds),
       note(mirror.max_age_seconds > 0 ? "warns after " + duration(mirror.max_age_seconds) : "never warns"));
@@ -277,9 +278,10 @@ const pages = {
           volume.goal + (volume.own_goal === null ? " (inherited)" : ""),
           volume.media + (volume.code === null ? "" : ", stripes on " + volume.cold_media), schedule(volume), duration(volume.keep_deleted_seconds), volume.snapshot_dir]]),
         make("h2", {}, "Snapshots of " + volume.id),
-        table(["name", "taken", "kind", { number: "size" }, { number: "files" }, "holds"], found.snapshots.reverse().map((snapshot) => [
+        table(["name", "taken", "kind", { number: "size" }, { number: "files" }, "holds", "locked until"], found.snapshots.reverse().map((snapshot) => [
           { wide: link("files", snapshot.id, snapshot.path) }, time(snapshot.time), snapshot.kind,
-          { number: bytes(snapshot.bytes) }, { number: count(snapshot.files) }, snapshot.holds.join(", ")]), "No snapshots."),
+          { number: bytes(snapshot.bytes) }, { number: count(snapshot.files) }, snapshot.holds.join(", "),
+          snapshot.locked_until === null ? "" : time(snapshot.locked_until)]), "No snapshots."),
         make("p", {}, make("a", { href: "#/volumes" }, "all volumes"))];
     }
     const [shown, more] = select((await ask("volumes")).volumes, (volume) => [volume.id]);
@@ -347,7 +349,7 @@ const failure = (text) => [make("h1", {}, "The request failed"), make("pre", { c
 function lock() {
   const field = make("input", { "aria-label": "token", autocomplete: "off" });
   return [make("h1", {}, "Token required"),
-    make("p", {}, "Run ", make("code", {}, "martlet web"), " on a host that has the cell key. Open a URL that it prints, or paste the token at its end here."),
+    make("p", {}, "Run ", make("code", {}, "martlet web"), " with a monitor's or an administrator's key. Open a URL that it prints, or paste the token at its end here."),
     field, make("p", {}, make("button", { click: () => { sessionStorage.setItem("key", field.value.replace(/^.*#/, "").trim()); show(); } }, "Open"))];
 }
 

@@ -24,11 +24,8 @@ struct S3Credentials {
     let accessKey: String
     let secret: String
 
-    /// `target` has the cell key, or the client key itself.
-    init(of key: ClientKey, in target: CellTarget) {
-        let own = target.keys.current
-        accessKey = CellKey.s3AccessKey(key.id)
-        secret = (own.client == nil ? own.clientKey(key.id) : own).s3Secret
+    init(of key: ClientKey, in file: KeyFile) {
+        (accessKey, secret) = (CellKey.s3AccessKey(key.id), file.keys[0].s3Secret)
     }
 
     /// A shell command that sets the variables which S3 clients read.
@@ -53,13 +50,13 @@ struct S3CredentialsCommand: ParsableCommand {
     var json = false
 
     mutating func run() throws {
-        let admin = try cell.admin("s3 credentials", forFiles: true)
+        let admin = try cell.admin("s3 credentials", needs: .anyKey)
         defer { admin.close() }
-        if let own = admin.fileSystem.ownKey, own.name != name {
+        if let own = admin.fileSystem.ownKey, own.name != name, own.role != .admin {
             throw MartletError(
                 .denied,
                 "this is the client key \(own.name); the credentials of \(name.shown) need that "
-                    + "key's file or the cell's key")
+                    + "key's file, an administrator's key or the cell's key")
         }
         let (key, isExpired) = try admin.key(named: name)
         guard key.owner != nil else {
@@ -73,7 +70,7 @@ struct S3CredentialsCommand: ParsableCommand {
                 .notFound,
                 "\(name) has expired: extend it with `martlet key renew \(name) --for TIME`")
         }
-        let credentials = S3Credentials(of: key, in: admin.target)
+        let credentials = S3Credentials(of: key, in: try admin.file(of: key))
         guard json else { return print(credentials.export) }
         print(json: ["access_key": credentials.accessKey, "secret_key": credentials.secret])
     }

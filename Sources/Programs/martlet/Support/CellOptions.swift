@@ -40,10 +40,10 @@ struct CellOptions: ParsableArguments {
         deadline.map { Interval(nanoseconds: Int64($0 * 1e9)) } ?? Limits.commandDeadline
     }
 
-    /// Connects within the deadline; the caller closes the connection. With `forFiles`, a client
-    /// key is sufficient. `other` replaces the selected cell.
+    /// Connects within the deadline; the caller closes the connection. `other` replaces the
+    /// selected cell.
     func admin(
-        _ label: String, at other: CellAddress? = nil, forFiles: Bool = false,
+        _ label: String, at other: CellAddress? = nil, needs key: RequiredKey = .admin,
         usesJournal: Bool = false
     )
         throws(MartletError) -> Admin
@@ -51,19 +51,26 @@ struct CellOptions: ParsableArguments {
         let address = if let other { other } else { try self.address() }
         try address.resolveHosts(within: interval)
         // The key file may be a pipe, which can be read only once.
-        let target = forFiles ? try address.target() : try target(at: address)
+        let target = key == .cell ? try target(at: address) : try address.target()
         KeyFile.follow(address.keyPath, target.keys, of: target.cell)
         var options = ClientOptions(
             label: "martlet \(label) (\(userAtHost()))", deadline: interval,
             usesJournal: usesJournal)
         if deadline == nil { options.fileDeadline = Limits.fileDeadline }
-        return Admin(try Self.connect(to: target, options), of: target)
+        let admin = Admin(try Self.connect(to: target, options), of: target)
+        do throws(MartletError) {
+            try key.check(admin.fileSystem.ownKey)
+        } catch {
+            admin.close()
+            throw error
+        }
+        return admin
     }
 
     /// Connects for a file command. A command that works on trees uses delegations and leases, as a
     /// mount does; it must sync before it reports success.
     func open(_ label: String, forTrees: Bool = false) throws(MartletError) -> Cell {
-        let fileSystem = try admin(label, forFiles: true, usesJournal: forTrees).fileSystem
+        let fileSystem = try admin(label, needs: .files, usesJournal: forTrees).fileSystem
         do throws(FileError) {
             try fileSystem.awaitJournal()
         } catch {
@@ -97,8 +104,7 @@ struct CellOptions: ParsableArguments {
         guard target.keys.current.client == nil else {
             throw MartletError(
                 .denied,
-                "\(address.keyPath) is a client key, which gives access to files only; "
-                    + "this command needs the cell's key")
+                "\(address.keyPath) is a client key; this command needs the cell's key")
         }
         return target
     }

@@ -44,7 +44,7 @@ struct DeletedArguments: ParsableArguments {
                 target: target.map(mount.resolve), prefix: mount.prefix)
             return try withProgress { try body(selection, $0) }
         }
-        return try cell.runTool(label, needs: destroys ? .volumes : .client) { service, progress in
+        return try cell.runTool(label, needs: destroys ? .volumes : .files) { service, progress in
             let path = try argument.resolve(service, destroys ? .destroying : .existing)
             let selection = try Selection(
                 files: DeletedFiles(service, at: path, seconds: seconds),

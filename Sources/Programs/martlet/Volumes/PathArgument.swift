@@ -1,6 +1,7 @@
 // The path arguments of volume commands: paths in the cell, or on a mount of it.
 
 import Base
+import Client
 import ClientAdmin
 import Glibc
 import MartletKit
@@ -51,7 +52,9 @@ struct PathArgument {
                 "'\(text.pathBytes.name)' is on a mount of \(mounted.mount.source), outside the "
                     + "selected cell or the reach of its key; check --cell and --key")
         case .absolute(let path):
-            guard !text.hasPrefix("//"), let other = try MountedPath(text)?.path(in: service) else {
+            guard !text.hasPrefix("//"), service.fileSystem.ownKey?.reachesFiles != false,
+                let other = try MountedPath(text)?.path(in: service)
+            else {
                 return path
             }
             try requireOneMeaning(path, other, service)

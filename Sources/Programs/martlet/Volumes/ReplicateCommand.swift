@@ -62,7 +62,7 @@ struct VolumeReplicate: ParsableCommand {
         let (argument, (farName, mirror)) = (try PathArgument(path), try destination())
         let address = try address(of: farName)
         let (path, summary, tag, bytes) = try withProgress { progress in
-            let near = try cell.admin("volume replicate")
+            let near = try cell.admin("volume replicate", needs: .backup)
             defer { near.close() }
             let service = VolumeService(near.fileSystem)
             let path = try argument.resolve(service)

@@ -12,8 +12,8 @@ struct SnapshotCommand: ParsableCommand {
         commandName: "snapshot", abstract: "Take, compare, restore and send snapshots of volumes.",
         subcommands: [
             SnapshotCreate.self, SnapshotList.self, SnapshotRemove.self, SnapshotHold.self,
-            SnapshotRelease.self, SnapshotSchedule.self, SnapshotDiff.self, SnapshotRestore.self,
-            SnapshotSend.self, SnapshotReceive.self,
+            SnapshotRelease.self, SnapshotLock.self, SnapshotUnlock.self, SnapshotSchedule.self,
+            SnapshotDiff.self, SnapshotRestore.self, SnapshotSend.self, SnapshotReceive.self,
         ])
 }
 
@@ -40,13 +40,13 @@ struct SnapshotArguments: ParsableArguments {
     @OptionGroup var cell: CellOptions
 
     /// Runs `body` with the snapshot. It returns the text to print, and the snapshot for --json.
-    fileprivate func act(
-        _ label: String, _ use: PathArgument.Use = .existing,
+    func act(
+        _ label: String, _ use: PathArgument.Use = .existing, needs key: RequiredKey = .snapshots,
         _ body: (VolumeService, VolumeStatus) throws -> (String, VolumeSnapshot)
     ) throws {
         let path = try PathArgument(path)
         _ = try snapshotName(name, "the snapshot name")
-        try cell.withVolumes(label) { service in
+        try cell.withVolumes(label, needs: key) { service in
             let volume = try service.volume(at: path.resolve(service, use))
             let (text, snapshot) = try body(service, volume)
             json ? print(SnapshotReport([snapshot], of: volume), asJSON: true) : print(text)
@@ -83,10 +83,12 @@ struct SnapshotRemove: ParsableCommand {
     @OptionGroup var arguments: SnapshotArguments
 
     mutating func run() throws {
-        try arguments.act("snapshot remove", .destroying) { service, volume in
+        try arguments.act("snapshot remove", .destroying, needs: .volumes) { service, volume in
             let snapshot = try service.snapshot(arguments.name, of: volume)
             let tags = snapshot.holds.isEmpty ? "" : " (tags: \(abridged(snapshot.holds, to: 8)))"
-            try service.perform(.removeSnapshot(snapshot.id), "snapshot '\(snapshot.name)'" + tags)
+            let lock = snapshot.lockedUntil.map { " (locked until \(Amounts.local($0)))" }
+            let what = "snapshot '\(snapshot.name)'" + (lock ?? tags)
+            try service.perform(.removeSnapshot(snapshot.id), what)
             return ("removed snapshot \(snapshot.name.shown)", snapshot)
         }
     }
@@ -156,7 +158,7 @@ struct SnapshotList: ParsableCommand {
                     + "hidden directory: ls \((path + "/.snapshots").shellQuoted)")
         }
         let path = try PathArgument(path)
-        try cell.withVolumes("snapshot list") {
+        try cell.withVolumes("snapshot list", needs: .snapshots) {
             print(try SnapshotReport(path.resolve($0), $0), asJSON: json)
         }
     }
@@ -166,10 +168,10 @@ struct SnapshotSchedule: ParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "schedule", abstract: "Take snapshots every hour, day, week or month.",
         discussion: """
-            The masters take the snapshots and keep the given number of each kind. Held snapshots \
-            do not expire. After a number is lowered, also to 0, the surplus expires at the end of \
-            the period. A mirror takes no snapshots: its schedule expires those that it receives. \
-            Without options, the command shows the schedule.
+            The masters take the snapshots and keep the given number of each kind. Held and locked \
+            snapshots do not expire. After a number is lowered, also to 0, the surplus expires at \
+            the end of the period. A mirror takes no snapshots: its schedule expires and locks \
+            those that it receives. Without options, the command shows the schedule.
             """)
 
     @Argument(help: "The volume.")
@@ -182,6 +184,8 @@ struct SnapshotSchedule: ParsableCommand {
     var weekly: UInt16?
     @Option(help: "The number of monthly snapshots to keep; 0 takes none.")
     var monthly: UInt16?
+    @Option(help: "Lock each new snapshot for this long, such as 14d, or `none`.")
+    var lock: String?
     @Option(help: "The age of a mirror above which health warns, or `none`. Default: 2d.")
     var maxAge: String?
     @Flag(help: "Print JSON.")
@@ -192,8 +196,11 @@ struct SnapshotSchedule: ParsableCommand {
         let path = try PathArgument(path)
         let age = try maxAge.map { $0 == "none" ? 0 : try Amounts.seconds($0, of: "--max-age") }
         let counts = Array(zip(VolumeSnapshot.Kind.scheduled, [hourly, daily, weekly, monthly]))
-        try cell.withVolumes("snapshot schedule") { service in
+        let locked = try lock.map { $0 == "none" ? 0 : try Amounts.seconds($0, of: "--lock") }
+        try cell.withVolumes("snapshot schedule", needs: lock == nil ? .volumes : .admin) {
+            service in
             let status = try service.volume(at: path.resolve(service))
+            if let locked, locked > status.volume.lockSeconds { try service.checkLock(locked) }
             var (volume, isLowered) = (status.volume, false)
             for case (let kind, let count?) in counts {
                 isLowered = isLowered || count < volume.schedule.kept[kind] || volume.mirror != nil
@@ -201,12 +208,12 @@ struct SnapshotSchedule: ParsableCommand {
             }
             if isLowered { _ = try path.resolve(service, .destroying) }
             if let age { volume.schedule.maxAgeSeconds = age }
-            guard volume.schedule.isWithinLimit else {
-                throw MartletError(
-                    .usage, "a schedule can keep at most \(Limits.snapshots - 1) snapshots in all")
-            }
+            volume.lockSeconds = locked ?? volume.lockSeconds
+            try Self.checkLimit(of: volume)
             if volume != status.volume {
-                try service.perform(.schedule(volume.id, volume.schedule), status.path.name)
+                let changed = volume.lockSeconds == status.volume.lockSeconds ? nil : locked
+                try service.perform(
+                    .schedule(volume.id, volume.schedule, lockSeconds: changed), status.path.name)
             }
             let changed = try service.status(of: volume.id) ?? status
             try announceExpiry(in: changed, service)
@@ -214,8 +221,23 @@ struct SnapshotSchedule: ParsableCommand {
         }
     }
 
+    private static func checkLimit(of volume: Volume) throws(MartletError) {
+        guard !volume.isScheduleWithinLimit else { return }
+        let count = volume.schedule.mostSnapshots(lockedFor: volume.lockSeconds)
+        let cause = ", but its locks would keep \(count): shorten --lock, or take fewer kinds"
+        throw MartletError(
+            .usage,
+            "a schedule can keep at most \(Limits.snapshots - 1) snapshots in all"
+                + (volume.schedule.isWithinLimit ? cause : ""))
+    }
+
     private func announceExpiry(in status: VolumeStatus, _ service: VolumeService) throws {
-        let snapshots = try service.snapshots(of: status).filter(\.holds.isEmpty)
+        if lock != nil, status.volume.lockSeconds > 0, status.volume.mirror == nil,
+            status.volume.schedule.mostSnapshots(lockedFor: 0) == 0
+        {
+            Warnings.report("the schedule takes no snapshots, so nothing is locked; add --daily 14")
+        }
+        let snapshots = try service.snapshots(of: status).filter(\.isRemovable)
         for kind in VolumeSnapshot.Kind.scheduled
         where status.volume.supplement.isRetiring[kind]
             && snapshots.contains(where: { $0.kind == kind })

@@ -37,7 +37,8 @@ struct SnapshotSend: ParsableCommand {
         guard !StandardOutput.isTerminal else {
             throw MartletError(.usage, "the stream is binary; redirect it to a file or a pipe")
         }
-        let (objects, bytes) = try arguments.cell.runTool("snapshot send") { service, progress in
+        let (objects, bytes) = try arguments.cell.runTool("snapshot send", needs: .backup) {
+            service, progress in
             let volume = try service.volume(at: path.resolve(service))
             let sender = StreamSender(
                 try service.snapshot(name, of: volume),

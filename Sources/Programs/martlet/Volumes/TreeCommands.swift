@@ -27,7 +27,7 @@ struct CloneCommand: ParsableCommand {
     mutating func run() throws {
         let (source, target) = (try PathArgument(source), try PathArgument(target))
         let start = BootClock.now()
-        let summary = try cell.runTool("clone", needs: .client) {
+        let summary = try cell.runTool("clone", needs: .files) {
             try TreeClone.clone(source.resolve($0), to: target.resolve($0, .creating), $0, $1)
         }
         let seconds = (BootClock.now() - start).seconds
@@ -63,7 +63,8 @@ struct SnapshotDiff: ParsableCommand {
 
     mutating func run() throws {
         let path = try PathArgument(path)
-        let (report, progress) = try cell.runTool("snapshot diff") { service, progress in
+        let (report, progress) = try cell.runTool("snapshot diff", needs: .backup) {
+            service, progress in
             let volume = try service.volume(at: path.resolve(service))
             let changes = try PathChange.all(
                 in: volume, from: try service.snapshot(old, of: volume).id,

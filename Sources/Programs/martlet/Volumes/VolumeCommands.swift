@@ -59,7 +59,7 @@ struct VolumeCreate: ParsableCommand {
         }
         try cell.withVolumes("volume create") { service in
             let path = try path.resolve(service, .creating)
-            guard !path.names.isEmpty || service.fileSystem.ownKey == nil else {
+            guard !path.names.isEmpty || service.fileSystem.isOperator else {
                 throw MartletError(.denied, "a client key manages only volumes below its directory")
             }
             try options.review(service)
@@ -153,7 +153,7 @@ struct VolumeList: ParsableCommand {
 
     mutating func run() throws {
         let path = try path.map(PathArgument.init(_:))
-        try cell.withVolumes("volume list") { service in
+        try cell.withVolumes("volume list", needs: .listing) { service in
             let one = try path.map { [try service.volume(at: $0.resolve(service))] }
             print(try VolumeReport(service, one), asJSON: json)
         }

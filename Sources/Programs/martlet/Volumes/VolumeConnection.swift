@@ -7,35 +7,20 @@ import MartletKit
 import Platform
 import VolumeTools
 
-/// The least privileged key with which a command works.
-enum RequiredKey {
-    /// The command works on files, so it also checks the permissions of its caller.
-    case client
-    /// A client key that was created with `--manage-volumes`.
-    case volumes
-    case cell
-}
-
 extension CellOptions {
-    /// Connects, runs `body` and disconnects.
+    /// Connects, runs `body` and disconnects. A command on files checks its caller's permissions.
     func withVolumes<Value>(
         _ label: String, needs key: RequiredKey = .volumes, _ body: (VolumeService) throws -> Value
     ) throws -> Value {
-        let admin = try admin(label, forFiles: key != .cell)
+        let admin = try admin(label, needs: key)
         defer { admin.close() }
-        if key == .volumes, let own = admin.fileSystem.ownKey, !own.managesVolumes {
-            throw MartletError(
-                .denied,
-                "\(own.name) is a client key, which gives access to files only; this command needs "
-                    + "the cell's key, or a key that was created with --manage-volumes")
-        }
         return try body(
-            VolumeService(admin.fileSystem, as: key == .client ? .process : .administrator))
+            VolumeService(admin.fileSystem, as: key == .files ? .process : .administrator))
     }
 
     /// The same for a command that reports progress and can be interrupted.
     func runTool<Value>(
-        _ label: String, needs key: RequiredKey = .cell,
+        _ label: String, needs key: RequiredKey = .admin,
         _ body: (VolumeService, ToolProgress) throws -> Value
     ) throws -> Value {
         try withProgress { progress in

@@ -52,13 +52,15 @@ struct VolumeOptions: ParsableArguments {
     /// Warns of valid settings that are probably not what the operator means.
     /// Refuses those that the key cannot change.
     func review(_ service: VolumeService) throws(MartletError) {
-        guard metadata == nil || service.fileSystem.ownKey == nil else {
+        guard metadata == nil || service.fileSystem.isOperator else {
             throw MartletError(
-                .denied, "--metadata protects the masters' memory, so it needs the cell's key")
+                .denied,
+                "--metadata protects the masters' memory, so it needs the cell's key or an "
+                    + "administrator's")
         }
         // A client key cannot list the chunk servers.
         guard let goal = goal.flatMap({ Int($0) }).map(Redundancy.init(members:)),
-            service.fileSystem.ownKey == nil
+            service.fileSystem.isOperator
         else { return }
         let servers = try attempt("status") { () throws(FileError) in
             try service.fileSystem.admin.status().servers.count

@@ -22,6 +22,8 @@ final class WebPages: Sendable {
     private struct Job: Sendable {
         var query: WebQuery
         var subject: String
+        /// The number of the key whose token the request has.
+        var key: UInt64
         var reply: @Sendable (WebReply) -> Void
     }
     private let keys: KeyRing
@@ -69,7 +71,7 @@ final class WebPages: Sendable {
     private func ask(
         _ name: Substring, _ request: WebRequest, _ reply: @escaping @Sendable (WebReply) -> Void
     ) {
-        guard request.hasToken(of: keys) else {
+        guard let key = request.tokenHolder(in: keys) else {
             return reply(
                 WebReply(
                     status: 401, "missing or invalid token: open a URL that `martlet web` prints"))
@@ -91,7 +93,7 @@ final class WebPages: Sendable {
                 WebReply(status: 503, "this master has too many pending queries; retry later"))
         }
         queue.add(
-            Job(query: query, subject: subject) { answer in
+            Job(query: query, subject: subject, key: key) { answer in
                 self.open.subtract(1, ordering: .relaxed)
                 reply(answer)
             })
@@ -99,7 +101,7 @@ final class WebPages: Sendable {
 
     private static func run(_ job: Job, _ backend: WebBackend) -> WebReply {
         do throws(MartletError) {
-            let body = Array(try backend.run(job.query, subject: job.subject).utf8)
+            let body = Array(try backend.run(job.query, subject: job.subject, key: job.key).utf8)
             if body.count <= size { return WebReply(type: "application/json", body: body) }
         } catch {
             if error.status != .interrupted {

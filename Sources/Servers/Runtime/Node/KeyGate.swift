@@ -18,6 +18,8 @@ package struct ValidKeys: Sendable {
     package var ids: Set<UInt64>
     /// The list is that of the leader, or of a master that has caught up with it.
     package var isCurrent: Bool
+    /// The keys whose tokens open the pages. Only masters know them.
+    package var observers: Set<UInt64> = []
 
     /// The list is empty by default.
     package init(ids: some Sequence<UInt64> = [], isCurrent: Bool = false) {

@@ -39,8 +39,8 @@ package struct NodeSurroundings: Hashable, Sendable {
     package var memoryPercent: UInt8 = 0
     /// `LoopLoad.sustainedPercent` of the event loop.
     package var busyPercent: UInt8 = 0
-    /// Fingerprints of the cell keys that this process accepts, newest first.
-    package var keys: [UInt64] = []
+    /// The cell keys that this process accepts, newest first.
+    package var keys: [CellKey] = []
     /// Connected masters and chunk servers that accept two cell keys. Only masters receive it.
     package var rotatingPeers: Set<Peer> = []
     /// The IP address of each connected client, or "unix". Only masters receive it.

@@ -109,6 +109,8 @@ package final class NodeLoop: LinkOwner, @unchecked Sendable {
     @exclusivity(unchecked) private var unflushed: [Link] = []
     private var admission: Admission
     private var gate = KeyGate()
+    /// The connections that wait for metrics.
+    private var measuring: Set<ConnectionID> = []
     private var hosts = HostWatch()
     private var isUpgraded = false
     /// After a change, the core receives this at the start of the next turn.
@@ -311,7 +313,7 @@ extension NodeLoop {
             clamping: Measure.residentBytes * 100 / max(1, Hardware.memory))
         load.observe(busy: Measure.threadBusyTime, now: now)
         surroundings.busyPercent = load.sustainedPercent
-        surroundings.keys = dialer.credentials.keys.fingerprints
+        surroundings.keys = dialer.credentials.keys.all
         if hosts.isReportDue(logHangs: core?.logHangs() ?? false, now: now) { reportHost() }
         hosts.expire(now: now)
         (surroundings.refused, surroundings.hostFaults) = (hosts.refused, hosts.faults)
@@ -518,8 +520,11 @@ extension NodeLoop {
     private func measure(_ scope: MeasureScope, _ hear: @escaping ([Measure]) -> Void) {
         if meter.ask(scope, hear) { add(.measure(scope)) }
     }
+    /// Any key gets the load, which /metrics also shows. A connection gets one reply in a turn.
     private func tellMeasures(_ request: UInt64, _ link: Link) {
-        measure(.load) { measures in
+        guard measuring.insert(link.tag).inserted else { return }
+        measure(.load) { [self] measures in
+            measuring.remove(link.tag)
             link.send(Measures(measures).frame(request: request))
             link.flush()
         }
@@ -534,9 +539,12 @@ extension NodeLoop {
             }
             if let readiness = core.readiness { return reply(readiness().reply) }
         }
+        let holder = request.tokenHolder(in: dialer.credentials.keys)
+        let hasToken = holder.map { $0 == 0 || core?.validKeys().observers.contains($0) == true }
+        var request = request
+        if hasToken != true { request.authorization = "" }
         guard request.path != "/metrics" else {
-            let hasToken = request.hasToken(of: dialer.credentials.keys)
-            return measure(hasToken ? .all : .anonymous) { measures in
+            return measure(hasToken == true ? .all : .anonymous) { [request] measures in
                 let own = Array(Measures(measures).text.utf8)
                 let type = "text/plain; version=0.0.4; charset=utf-8"
                 guard let pages else { return reply(WebReply(type: type, body: own)) }
@@ -666,7 +674,7 @@ extension NodeLoop {
         switch uses[link.tag] {
         case .client(let connection, let key):
             if isTurnedAway(frame, from: connection, key: key, on: link) { return }
-            if frame.kind == .measures, key == 0 { return tellMeasures(frame.request, link) }
+            if frame.kind == .measures { return tellMeasures(frame.request, link) }
             let now = arrival ?? BootClock.now()
             arrival = now
             if budget.add(frame, from: connection, key: key, at: now) { hold(connection) }

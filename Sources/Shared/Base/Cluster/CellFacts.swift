@@ -189,6 +189,11 @@ package struct CellEvent: Hashable, Listed {
         case mediumSet = 56
         /// The subject is a session; the name is its label.
         case clientLostWrites = 57
+        /// The name of these two is as for `snapshotCreated`.
+        case snapshotLocked = 58
+        case snapshotUnlocked = 59
+        /// The name is a key's name, a space, and an address from which it had not been used.
+        case keyUsed = 60
 
         /// The rule that introduced this kind.
         package var rule: Rule {

@@ -3,6 +3,31 @@
 
 /// The permissions of a client key or a join token.
 package struct ClientKey: Hashable, Listed {
+    /// What a key may do besides, or in place of, the use of files (S12).
+    package enum Role: Hashable, Sendable, CaseIterable {
+        case files
+        /// Also manages the volumes strictly below its directory.
+        case volumes
+        /// Reads the state of the cell. It reaches no file.
+        case monitor
+        /// Reads its tree, and takes, holds, compares and sends the snapshots in it.
+        case backup
+        /// Does everything that cannot destroy a locked snapshot or the cell.
+        case admin
+
+        /// The rule that introduced the role.
+        package var rule: Rule {
+            switch self {
+            case .files: .clientKeys
+            case .volumes: .volumeKeys
+            case .monitor, .backup, .admin: .safeDefaults
+            }
+        }
+        /// Whether it may read the state of the whole cell.
+        package var observesCell: Bool { self == .monitor || self == .admin }
+        package var isReadOnly: Bool { self == .monitor || self == .backup }
+    }
+
     /// The Unix user and group as which an S3 gateway acts for the key.
     package struct Owner: Hashable, Sendable {
         package var user: UInt32
@@ -33,10 +58,9 @@ package struct ClientKey: Hashable, Listed {
     /// The path of `root` when the key was created.
     package var path: String
     package var isReadOnly: Bool
-    /// The client's root user is mapped to `nobody`.
+    /// The client's root user is mapped to `nobody`. Only the role `files` can have this.
     package var squashesRoot: Bool
-    /// The key manages the volumes strictly below `root`. Such a key never squashes root.
-    package var managesVolumes: Bool
+    package var role: Role
     /// The expiry of the key; zero if it never expires.
     package var until: Timestamp
     /// For a join token, the cell key encrypted with the token's secret. Empty for a client key.
@@ -48,16 +72,16 @@ package struct ClientKey: Hashable, Listed {
 
     package init(
         id: UInt64, name: String, root: InodeID = .root, path: String = "/",
-        isReadOnly: Bool = false, squashesRoot: Bool = true, managesVolumes: Bool = false,
+        isReadOnly: Bool = false, squashesRoot: Bool = true, role: Role = .files,
         until: Timestamp = .zero, sealed: [UInt8] = [], user: SessionID = .none, owner: Owner? = nil
     ) {
         self.id = id
         self.name = name
         self.root = root
         self.path = path
-        self.isReadOnly = isReadOnly
-        self.squashesRoot = squashesRoot && !managesVolumes
-        self.managesVolumes = managesVolumes
+        self.isReadOnly = isReadOnly || role.isReadOnly
+        self.squashesRoot = squashesRoot && role == .files
+        self.role = role
         self.until = until
         self.sealed = sealed
         self.user = user
@@ -65,6 +89,31 @@ package struct ClientKey: Hashable, Listed {
     }
     /// A join token only lets a host fetch the cell key.
     package var isToken: Bool { !sealed.isEmpty }
+    package var reachesFiles: Bool { !isToken && role != .monitor }
+    package var managesVolumes: Bool { role == .volumes || role == .admin }
+
+    /// Whether the other fields fit the role.
+    package var isConsistent: Bool {
+        switch role {
+        case .files: owner == nil || !isToken
+        case .volumes: !isToken && !isReadOnly
+        case .backup: !isToken && owner == nil
+        case .monitor: !isToken && owner == nil && root == .root
+        case .admin: !isToken && owner == nil && root == .root && !isReadOnly
+        }
+    }
+
+    /// Whether an administrator may create it, renew it and learn its secret. A token would reveal
+    /// the cell key, and another administrator's key would outlive a revocation.
+    package var isIssuable: Bool { !isToken && role != .admin }
+
+    /// The record for a client that lacks the cell key. It still shows that it is a token.
+    package var withoutSecret: ClientKey {
+        var key = self
+        if isToken { key.sealed = [0] }
+        return key
+    }
+
     package func hasEnded(at time: Timestamp) -> Bool { until > .zero && until <= time }
 
     /// The key's rights on an inode below its root.
@@ -84,12 +133,22 @@ package struct ClientKey: Hashable, Listed {
     /// The user and group ID of a squashed root.
     package static let nobody: UInt32 = 65_534
 
-    /// The byte for `squashesRoot` and `managesVolumes`, which is a flag in all released formats.
+    /// The byte for `squashesRoot` and `role`, which is a flag in all released formats.
     /// Its two highest bits announce the owner and that owner's umask.
     private struct Access {
-        enum Root: UInt8 {
+        enum Root: UInt8, CaseIterable {
             case root, nobody
-            case volumes
+            case volumes, monitor, backup, admin
+
+            var role: Role {
+                switch self {
+                case .root, .nobody: .files
+                case .volumes: .volumes
+                case .monitor: .monitor
+                case .backup: .backup
+                case .admin: .admin
+                }
+            }
         }
         let root: Root
         let owner: Owner?
@@ -113,7 +172,8 @@ package struct ClientKey: Hashable, Listed {
         }
     }
     private var access: Access {
-        Access(root: managesVolumes ? .volumes : squashesRoot ? .nobody : .root, owner: owner)
+        let own = Access.Root.allCases.first { $0.role == role } ?? .root
+        return Access(root: own == .root && squashesRoot ? .nobody : own, owner: owner)
     }
 
     package static let fields = Fields(
@@ -125,7 +185,7 @@ package struct ClientKey: Hashable, Listed {
             ) -> ClientKey in
             ClientKey(
                 id: id, name: name, root: root, path: path, isReadOnly: isReadOnly,
-                squashesRoot: access.root == .nobody, managesVolumes: access.root == .volumes,
+                squashesRoot: access.root == .nobody, role: access.root.role,
                 until: until, sealed: sealed, user: user, owner: access.owner)
         },
         Field("number", \.id, .integer), Field("name", \.name, .text(atMost: nameLength)),

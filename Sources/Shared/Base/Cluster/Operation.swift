@@ -299,6 +299,7 @@ package struct Refusal: Error, Hashable, Listed, CustomStringConvertible {
         case codeDoesNotFit = 62
         case stripesNeedServer = 63
         case hasOwnCode = 64
+        case snapshotLocked = 65
     }
     package var cause: Cause
     package var subject: UInt64
@@ -367,6 +368,9 @@ package struct Refusal: Error, Hashable, Listed, CustomStringConvertible {
             "a volume has at most \(Limits.snapshots) snapshots, including scheduled ones: remove "
                 + "some, or shorten the schedule"
         case .snapshotHeld: "the snapshot is held: release it first (martlet snapshot release)"
+        case .snapshotLocked:
+            "the snapshot is locked: wait until the lock ends, or lift it with the cell's key on "
+                + "a master's host (martlet snapshot unlock)"
         case .tooManyHolds: "a snapshot has at most \(Limits.holds) holds: release one first"
         case .leaseHeld:
             "client \(subject) did not finish its writes in time: check it with martlet client "

@@ -35,7 +35,8 @@ extension Operation {
     fileprivate var needsUpgrade: Bool {
         switch self {
         // Log format 5 stores this umask as the absence of one.
-        case .allow(let key): key.owner?.umask == 0o022
+        case .allow(let key):
+            key.owner?.umask == 0o022 || !Release.previous.rules.has(key.role.rule)
         case .doubtSet, .acceptFiles: true
         case .together(let operations, _): operations.contains(where: \.needsUpgrade)
         default: false

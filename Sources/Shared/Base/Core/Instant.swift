@@ -21,6 +21,9 @@ package struct Interval: Hashable, Comparable, Sendable {
     package static func + (left: Interval, right: Interval) -> Interval {
         Interval(nanoseconds: left.nanoseconds + right.nanoseconds)
     }
+    package static func - (left: Interval, right: Interval) -> Interval {
+        Interval(nanoseconds: left.nanoseconds - right.nanoseconds)
+    }
     package static func * (left: Interval, right: Int64) -> Interval {
         Interval(nanoseconds: left.nanoseconds * right)
     }

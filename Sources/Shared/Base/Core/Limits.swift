@@ -86,6 +86,8 @@ package enum Limits {
     package static let holds = 8
     /// Bytes of a snapshot's name, and of the tag of a hold.
     package static let snapshotName = 64
+    /// The longest lock that an administrator's key can set, in seconds.
+    package static let administratorLock: UInt32 = 90 * 86_400
     /// Items of one clone request, and names of one purge.
     package static let clonedItems = 256
     package static let purgedNames = 1_024

@@ -162,6 +162,8 @@ package struct Volume: Hashable, Coded {
     /// Log format 5 added these two. The volume's own encoding omits them.
     package var storage = StorageOptions()
     package var cold = ColdBarriers()
+    /// How long each scheduled or received snapshot is locked (V40). The encoding omits it too.
+    package var lockSeconds: UInt32 = 0
 
     package init(id: VolumeID, root: InodeID, parent: VolumeID) {
         (self.id, self.root, self.parent) = (id, root, parent)
@@ -224,6 +226,11 @@ package struct VolumeSnapshot: Supplemented {
     package var usage = VolumeUsage.zero
     /// The tags that prevent its removal, in ascending order.
     package var holds: [String] = []
+    /// When its lock is expected to end (V40). Only the leader's replies have this date.
+    package var lockedUntil: Timestamp?
+
+    /// The name of the snapshot that stands for a mirror's base during a repair. It gets no lock.
+    package static let repairName = ".martlet-repair"
 
     package init(id: BarrierNumber, volume: VolumeID, name: String, kind: Kind, identity: UInt64) {
         (self.id, self.volume, self.name) = (id, volume, name)
@@ -231,6 +238,8 @@ package struct VolumeSnapshot: Supplemented {
     }
 
     package var kind: Kind { supplement.kind }
+    /// Whether no hold and no lock keeps it. It applies to a snapshot in a reply.
+    package var isRemovable: Bool { holds.isEmpty && lockedUntil == nil }
     /// The time of the state that it shows.
     package var taken: Timestamp { supplement.time ?? time }
 

@@ -27,8 +27,8 @@ package enum VolumeChange: Hashable, Coded {
     /// Sets, replaces or ends the session's claim (V20). -> done or refused
     case claim(VolumeClaim?)
 
-    // The remaining changes require the cell key. A key that manages volumes may make some of them
-    // (MasterState/Auth/VolumeRight.swift).
+    // The remaining changes manage volumes. They require the cell key, or a client key whose role
+    // allows them (MasterState/Auth/VolumeRight.swift).
 
     /// Removes merged layers from a chain (V6). -> done or refused
     case bypass(LayerBypass)
@@ -53,8 +53,12 @@ package enum VolumeChange: Hashable, Coded {
     case reapplyGoal(VolumeID)
     /// Turns a temporary snapshot of the session into a listed one. -> done or refused
     case keepSnapshot(BarrierNumber, name: String, VolumeSnapshot.Origin, identity: UInt64)
-    /// -> done or refused
-    case schedule(VolumeID, VolumeSchedule)
+    /// Without `lockSeconds`, the schedule keeps its present lock period. -> done or refused
+    case schedule(VolumeID, VolumeSchedule, lockSeconds: UInt32? = nil)
+    /// Locks a snapshot for at least this long from now (V40). -> done or refused
+    case lockSnapshot(BarrierNumber, seconds: UInt32)
+    /// Ends a lock early. -> done or refused
+    case unlockSnapshot(BarrierNumber)
     /// Sets `Volume.Supplement.metadataLimit`. -> done or refused
     case limitMetadata(VolumeID, UInt64?)
     /// Stores the encoded settings of a mirror's source; empty removes them. -> done or refused
@@ -80,6 +84,7 @@ package enum VolumeChange: Hashable, Coded {
         switch self {
         case .clone(let items) where items.contains(where: { $0.action == .shareWithoutHidden }):
             .safeDefaults
+        case .lockSnapshot, .unlockSnapshot, .schedule(_, _, .some): .safeDefaults
         case .claim: .mirrorClaims
         case .keepSnapshot, .schedule, .snapshot(_, _, .weekly, _), .snapshot(_, _, .monthly, _):
             .retention
@@ -97,7 +102,7 @@ package enum VolumeChange: Hashable, Coded {
         }
     }
 
-    package var needsCellKey: Bool {
+    package var isManagement: Bool {
         switch self {
         case .acquire, .release, .refreshed, .thaw, .clone, .undelete, .restoreDeleted: false
         case .claim(nil), .claim(.clone?), .overlay, .cloneContent: false
@@ -130,7 +135,11 @@ package enum VolumeChange: Hashable, Coded {
         case .claim(let claim): writer.put(tag: 24, claim)
         case .keepSnapshot(let snapshot, let name, let origin, let identity):
             writer.put(tag: 25, snapshot, name, origin, identity)
-        case .schedule(let volume, let schedule): writer.put(tag: 26, volume, schedule)
+        case .schedule(let volume, let schedule, nil): writer.put(tag: 26, volume, schedule)
+        case .schedule(let volume, let schedule, let seconds?):
+            writer.put(tag: 40, volume, schedule, seconds)
+        case .lockSnapshot(let snapshot, let seconds): writer.put(tag: 41, snapshot, seconds)
+        case .unlockSnapshot(let snapshot): writer.put(tag: 42, snapshot)
         case .limitMetadata(let volume, let bytes): writer.put(tag: 30, volume, bytes)
         case .cloneContent(let source, let target): writer.put(tag: 31, source, target)
         case .keepSourceSettings(let volume, let bytes): writer.put(tag: 32, volume, bytes)
@@ -186,6 +195,10 @@ package enum VolumeChange: Hashable, Coded {
             bypass.stripe = try reader.get()
             guard bypass.stripe != .none else { throw .invalid(field: "stripe", value: 0) }
             self = .bypass(bypass)
+        case 40:
+            self = try .schedule(reader.get(), reader.get(), lockSeconds: reader.read(UInt32.self))
+        case 41: self = try .lockSnapshot(reader.get(), seconds: reader.get())
+        case 42: self = try .unlockSnapshot(reader.get())
         case let tag: throw .invalid(field: "volume change", value: UInt64(tag))
         }
     }

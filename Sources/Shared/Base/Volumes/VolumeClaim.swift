@@ -6,7 +6,7 @@ package enum VolumeClaim: Hashable, Coded {
     /// The session builds a tree of size `need` for this name. The masters set `isSquashed`.
     case clone(NamePlace, need: VolumeUsage, isSquashed: Bool = false)
     /// The session replaces the tree of a volume. Quotas apply to its `result`, and not to the
-    /// steps. The snapshot `source` cannot be removed meanwhile. Requires the cell key.
+    /// steps. The snapshot `source` cannot be removed meanwhile. Only operators may claim it.
     case rewrite(VolumeID, result: VolumeUsage = .zero, source: BarrierNumber = .none)
 
     package func encode(into writer: inout ByteWriter) {

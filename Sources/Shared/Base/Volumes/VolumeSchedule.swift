@@ -48,8 +48,14 @@ package struct VolumeSchedule: Hashable, Coded {
     package init() {}
 
     /// A new snapshot is taken before the oldest one expires, so it needs one free place.
-    package var isWithinLimit: Bool {
-        VolumeSnapshot.Kind.scheduled.reduce(0) { $0 + Int(kept[$1]) } < Limits.snapshots
+    package var isWithinLimit: Bool { mostSnapshots(lockedFor: 0) < Limits.snapshots }
+
+    /// The snapshots that can exist at once. A lock outlasts the number that is kept.
+    package func mostSnapshots(lockedFor seconds: UInt32) -> Int {
+        VolumeSnapshot.Kind.scheduled.filter { kept[$0] > 0 }.reduce(0) { sum, kind in
+            let locked = seconds == 0 ? 0 : Int(seconds) / kind.periodSeconds.lowerBound + 2
+            return sum + max(Int(kept[kind]), locked)
+        }
     }
 
     package func encode(into writer: inout ByteWriter) { writer.put(kept, maxAgeSeconds) }
@@ -102,6 +108,11 @@ extension Volume: Supplemented {
         }
     }
 
+    /// Whether the schedule, with its locks, leaves room for the next snapshot.
+    package var isScheduleWithinLimit: Bool {
+        schedule.mostSnapshots(lockedFor: lockSeconds) < Limits.snapshots
+    }
+
     /// The time from which the next snapshot of each kind is due.
     package var dueTimes: PerPeriod<Timestamp> {
         get {
@@ -152,6 +163,16 @@ private struct CalendarDate {
 
 extension VolumeSnapshot.Kind {
     package static let scheduled: [Self] = [.hourly, .daily, .weekly, .monthly]
+
+    /// The length of the period of a scheduled kind.
+    package var periodSeconds: ClosedRange<Int> {
+        switch self {
+        case .daily: 86_400...86_400
+        case .weekly: 7 * 86_400...7 * 86_400
+        case .monthly: 28 * 86_400...31 * 86_400
+        default: 3_600...3_600
+        }
+    }
 
     /// The start of the next hour, day, week or month. A week starts on Monday.
     package func nextPeriod(after time: Timestamp) -> Timestamp {

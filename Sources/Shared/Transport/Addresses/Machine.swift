@@ -54,6 +54,12 @@ extension PeerAddress {
         guard let name = NetworkName(network) else { return false }
         return name.literal.map { !$0.isLocal } ?? (name.host != "localhost")
     }
+    /// Whether the peer listens on an address of this host. It may wait for a name server.
+    package var isOnThisHost: Bool {
+        guard let name = NetworkName(network) else { return usableSocket != nil }
+        let address = try? SocketAddress.makeAddressResolvingHost(name.host, port: name.port)
+        return address.map(Machine.has) ?? false
+    }
     /// The Unix socket, if the peer is on this machine and the path is short enough.
     package var usableSocket: String? {
         guard !socket.isEmpty, !machine.isEmpty, machine == Machine.bootID,

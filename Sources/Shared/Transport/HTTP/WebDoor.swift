@@ -21,14 +21,21 @@ package struct WebRequest: Sendable {
     /// The path and the query string.
     package let target: String
     /// The value of the Authorization header.
-    package let authorization: String
+    package var authorization: String
     /// The target without its query string.
     package var path: Substring { target.prefix { $0 != "?" } }
 
-    /// Whether the request has the read-only token of a key. Digests compare in constant time.
-    package func hasToken(of keys: KeyRing) -> Bool {
+    /// The number of the key whose read-only token the request has; 0 for the cell key. That key
+    /// may be revoked. Digests compare in constant time.
+    package func tokenHolder(in keys: KeyRing) -> UInt64? {
         let given = Digest(sha256: Array(authorization.utf8))
-        return keys.all.contains { given == Digest(sha256: Array("Bearer \($0.pageKey)".utf8)) }
+        let number = authorization.drop { $0 != " " }.dropFirst().prefix { $0 != "-" }
+        let id = UInt64(number, radix: 16) ?? 0
+        let isValid = keys.all.contains { key in
+            let own = id == 0 ? key : key.clientKey(CellKey.ClientInfo(id: id, authority: []))
+            return given == Digest(sha256: Array("Bearer \(own.pageToken)".utf8))
+        }
+        return isValid ? id : nil
     }
 }
 

@@ -6,7 +6,8 @@
 //   the key of the cell's authority     certificates (Transport/Certificate.swift)
 //   a client's own key, by its number   what the masters' log says of that number, and no more
 //   an S3 secret, from a client's key   the signatures of requests to an S3 gateway
-//   the page key                        the pages of the masters
+//   the page token                      the pages of the masters
+//   a seal, from an administrator's key the secret of a key that the administrator hands out
 
 package import Base
 
@@ -51,8 +52,11 @@ package struct CellKey: Hashable, Sendable {
     }
     /// What a caller calls it, so that a listener with several knows which one is meant.
     package var name: UInt64 { made(for: "key name").prefix(8).reduce(0) { $0 << 8 | UInt64($1) } }
-    /// What opens the pages of the cell's masters, and nothing else: it does not tell the key.
-    package var pageKey: String { made(for: "pages").hexadecimal }
+    /// What opens the pages of the cell's masters, and nothing else: it does not tell the key. The
+    /// token of a client key starts with its number.
+    package var pageToken: String {
+        (client.map { String($0.id, radix: 16) + "-" } ?? "") + made(for: "pages").hexadecimal
+    }
     /// The S3 secret of a client key: 40 characters, from which the key cannot be derived.
     package var s3Secret: String { made(for: "s3").prefix(20).hexadecimal }
     private static let s3Prefix = "MART"
@@ -73,6 +77,25 @@ package struct CellKey: Hashable, Sendable {
         var own = self
         (own.bytes, own.client) = (made(for: "grant", client.id), client)
         return own
+    }
+    /// The secret of one client key, which only the holder of another one can read.
+    package func issue(_ id: UInt64, to holder: UInt64) -> IssuedSecret {
+        let (own, issued) = (
+            clientKey(ClientInfo(id: holder, authority: [])),
+            clientKey(ClientInfo(id: id, authority: []))
+        )
+        return IssuedSecret(holder: own.name, sealed: own.sealed(issued.bytes, of: id))
+    }
+    /// The key that was issued to this one; nil if the secret derives from another cell key.
+    package func open(_ secret: IssuedSecret, of id: UInt64) -> CellKey? {
+        guard secret.holder == name, let client else { return nil }
+        return CellKey(
+            bytes: sealed(secret.sealed, of: id), isSecure: isSecure,
+            client: ClientInfo(id: id, authority: client.authority))
+    }
+    /// Each pad covers one secret only, because a key's number determines its secret.
+    private func sealed(_ secret: [UInt8], of id: UInt64) -> [UInt8] {
+        zip(secret, made(for: "issue", id)).map { $0 ^ $1 }
     }
     /// A secret number of the cell's authority; the first that is one is used.
     package func authority(_ number: UInt64) -> [UInt8] { made(for: "authority", number) }

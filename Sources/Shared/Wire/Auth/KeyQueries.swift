@@ -46,3 +46,15 @@ package struct KeyUse: Hashable, Listed {
         Field("name", \.name, .text(atMost: ClientKey.nameLength)),
         Field("volume", \.volume, .id), Field("requests", \.requests, .integer))
 }
+
+/// The secret of a client key, encrypted for the key that has asked for it.
+package struct IssuedSecret: Hashable, Listed {
+    /// The `CellKey.name` of the key that opens it.
+    package var holder: UInt64
+    package var sealed: [UInt8]
+
+    package init(holder: UInt64, sealed: [UInt8]) { (self.holder, self.sealed) = (holder, sealed) }
+    package static let fields = Fields(
+        "issued secret", Self.init(holder:sealed:), Field("holder", \.holder, .integer),
+        Field("sealed secret", \.sealed, .list(.integer, atMost: 32)))
+}

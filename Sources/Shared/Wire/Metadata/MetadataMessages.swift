@@ -30,7 +30,8 @@ package struct MetadataRequest: Message {
         case .change(let change): change.needsUpgrade
         case .query(.session(.report(let report))): report.writesBack != nil
         case .query(.read(.volume(.permissions))), .query(.read(.volume(.hiddenChunks))),
-            .query(.read(.volume(.parents))), .query(.read(.volume(.verdicts))):
+            .query(.read(.volume(.parents))), .query(.read(.volume(.verdicts))),
+            .query(.admin(.cell(.keyActivity))), .query(.admin(.cell(.keySecrets))):
             true
         case .query: false
         }

@@ -125,7 +125,7 @@ package enum SessionCall: Hashable, Sendable {
     }
 }
 
-/// An operator's query about the cell. It requires the cell key.
+/// An operator's query about the cell. `KeyCheck` has the roles that may send it.
 package enum AdminQuery: Hashable, Sendable {
     /// One page of the replica sets, with the work that is planned for them.
     case map(after: SetID)

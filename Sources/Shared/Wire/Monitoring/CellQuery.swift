@@ -1,4 +1,4 @@
-// Operator queries. They require the cell key.
+// Operator queries. They require the cell key, or a key whose role allows them.
 
 package import Base
 
@@ -32,12 +32,18 @@ package enum CellQuery: Hashable, Coded {
     case storage
     /// The groups with these identifiers or columns.
     case groups([SetID])
+    /// The last uses of those of the keys that have been used.
+    case keyActivity([UInt64])
+    /// The secrets of a live key, for an administrator who hands it out.
+    case keySecrets(UInt64)
 
     package func encode(into writer: inout ByteWriter) {
         switch self {
         case .key(let id): writer.put(tag: 29, id)
         case .storage: writer.write(30 as UInt8)
         case .groups(let sets): writer.put(tag: 31, sets)
+        case .keyActivity(let keys): writer.put(tag: 32, keys)
+        case .keySecrets(let id): writer.put(tag: 33, id)
         case .diagnostics: writer.write(1 as UInt8)
         case .grayFaults: writer.write(20 as UInt8)
         case .clients(let last): writer.put(tag: 2, last)
@@ -76,6 +82,8 @@ package enum CellQuery: Hashable, Coded {
         case 29: self = try .key(reader.get())
         case 30: self = .storage
         case 31: self = try .groups(reader.get(atMost: GroupStatus.page))
+        case 32: self = try .keyActivity(reader.get(atMost: ClientKey.bound))
+        case 33: self = try .keySecrets(reader.get())
         case let tag: throw .invalid(field: "cell query", value: UInt64(tag))
         }
     }
@@ -101,9 +109,35 @@ package enum CellReply: Hashable, Coded {
     case orphans([LayoutChunk])
     indirect case storage(StorageFacts)
     case groups([GroupStatus])
+    case keyActivity([KeyActivity])
+    /// One for each cell key of the leader.
+    case keySecrets([IssuedSecret])
 
     /// The maximum number of servers in one page of the status.
     package static let statusPage = 1_024
+
+    /// The reply without the paths of files, for a key that reaches none.
+    package var withoutFileNames: CellReply {
+        func redacted(_ client: ClientDetail) -> ClientDetail {
+            var client = client
+            client.lostPaths = []
+            return client
+        }
+        switch self {
+        case .losses(var page):
+            for index in page.ranges.indices { page.ranges[index].path = [] }
+            return .losses(page)
+        case .clients(let clients): return .clients(clients.map(redacted))
+        case .diagnostics(var diagnostics):
+            diagnostics.clients = diagnostics.clients.map(redacted)
+            return .diagnostics(diagnostics)
+        // These name only servers, keys, volumes and the labels of clients.
+        case .grayFaults, .status, .summary, .sets, .faults, .archive, .space, .keyUse, .hosts,
+            .master, .orphans, .storage, .groups, .keyActivity, .keySecrets:
+            return self
+        case .keys: return .keys([])
+        }
+    }
 
     /// The page of `status` that starts after a server. Its servers must be in ascending order.
     package static func page(of status: CellStatus, after last: ServerID?) -> CellReply {
@@ -132,6 +166,8 @@ package enum CellReply: Hashable, Coded {
         case .faults(let faults, let next): writer.put(tag: 8, faults, next)
         case .storage(let facts): writer.put(tag: 30, facts)
         case .groups(let groups): writer.put(tag: 31, groups)
+        case .keyActivity(let uses): writer.put(tag: 32, uses)
+        case .keySecrets(let secrets): writer.put(tag: 33, secrets)
         }
     }
 
@@ -154,6 +190,8 @@ package enum CellReply: Hashable, Coded {
         case 28: self = try .orphans(reader.get(atMost: Leftovers.limit))
         case 30: self = try .storage(reader.get())
         case 31: self = try .groups(reader.get())
+        case 32: self = try .keyActivity(reader.get(atMost: ClientKey.bound))
+        case 33: self = try .keySecrets(reader.get(atMost: Hello.mostKeys))
         case let tag: throw .invalid(field: "cell reply", value: UInt64(tag))
         }
     }

@@ -33,8 +33,7 @@ package enum VolumeQuery: Hashable, Coded {
     /// The live files within the key's directory that the account of lost data has. -> lostFiles
     case lostFiles
 
-    // The remaining queries require the cell key. A key that manages volumes may list volumes and
-    // snapshots.
+    // The remaining queries require the cell key, or a client key whose role allows them.
 
     /// Inodes that may differ, with duplicates. New inodes are found through their names. -> inodes
     case changedInodes(SnapshotPair, from: HistoryCursor?)
@@ -72,7 +71,7 @@ package enum VolumeQuery: Hashable, Coded {
     /// The most inodes in a query, and the most items in a page of a reply.
     package static let page = 1_024
 
-    package var needsCellKey: Bool {
+    package var isManagement: Bool {
         switch self {
         case .snapshotDirectory, .space, .chain, .flushed, .deletedFiles, .spaceWait,
             .listings, .stripe, .permissions, .hiddenChunks, .verdicts, .lostFiles, .spaceWaitIn:
@@ -190,6 +189,22 @@ package enum VolumeReply: Hashable, Coded {
     /// Nil while the account is incomplete, or has more than `VolumeQuery.page` files.
     case lostFiles([InodeID]?)
 
+    /// The reply without the fields that protocol 8 lacks.
+    package var withoutNewFields: VolumeReply {
+        switch self {
+        case .storage(var report):
+            report.supplement = StorageReport.Supplement()
+            return .storage(report)
+        case .volumeDetails(var volumes, let next, let isEnabled, let conflict):
+            for index in volumes.indices { volumes[index].volume.lockSeconds = 0 }
+            return .volumeDetails(volumes, next: next, isEnabled: isEnabled, conflict: conflict)
+        case .snapshotDetails(var snapshots):
+            for index in snapshots.indices { snapshots[index].lockedUntil = nil }
+            return .snapshotDetails(snapshots)
+        default: return self
+        }
+    }
+
     package func encode(into writer: inout ByteWriter) {
         switch self {
         case .sourceSettings(let bytes): writer.put(tag: 33, bytes)
@@ -217,9 +232,15 @@ package enum VolumeReply: Hashable, Coded {
         case .overlay(let file, let layout, let chain): writer.put(tag: 18, file, layout, chain)
         case .listings(let listings, let sets): writer.put(tag: 32, listings, sets)
         case .volumeDetails(let volumes, let next, let isEnabled, let conflict):
-            writer.put(tag: 24, volumes.map { WithSupplement($0) }, next, isEnabled, conflict)
+            let locks = volumes.map(\.volume.lockSeconds)
+            let hasLocks = locks.contains { $0 > 0 }
+            let page = volumes.map { WithSupplement($0) }
+            writer.put(tag: hasLocks ? 47 : 24, page, next, isEnabled, conflict)
+            if hasLocks { for seconds in locks { writer.put(seconds) } }
         case .snapshotDetails(let snapshots):
-            writer.put(tag: 25, snapshots.map { WithSupplement($0) })
+            let hasLocks = snapshots.contains { $0.lockedUntil != nil }
+            writer.put(tag: hasLocks ? 48 : 25, snapshots.map { WithSupplement($0) })
+            if hasLocks { for snapshot in snapshots { writer.put(snapshot.lockedUntil) } }
         }
     }
 
@@ -238,14 +259,20 @@ package enum VolumeReply: Hashable, Coded {
         case 15: self = try .probe(reader.get())
         case 16: self = try .spaceWait(seconds: reader.get())
         case 17: self = try .shortfalls(reader.get(), next: reader.get())
-        case 24:
-            let volumes: [WithSupplement<VolumeStatus>] = try reader.get()
-            self = try .volumeDetails(
-                volumes.map(\.value), next: reader.get(), isEnabled: reader.get(),
-                conflict: reader.get())
-        case 25:
-            let snapshots: [WithSupplement<VolumeSnapshot>] = try reader.get()
-            self = .snapshotDetails(snapshots.map(\.value))
+        case let tag where tag == 24 || tag == 47:
+            var volumes = try [WithSupplement<VolumeStatus>](from: &reader).map(\.value)
+            let (next, isEnabled): (VolumeID?, Bool) = try (reader.get(), reader.get())
+            let conflict: [UInt8]? = try reader.get()
+            for index in volumes.indices where tag == 47 {
+                volumes[index].volume.lockSeconds = try reader.get()
+            }
+            self = .volumeDetails(volumes, next: next, isEnabled: isEnabled, conflict: conflict)
+        case let tag where tag == 25 || tag == 48:
+            var snapshots = try [WithSupplement<VolumeSnapshot>](from: &reader).map(\.value)
+            for index in snapshots.indices where tag == 48 {
+                snapshots[index].lockedUntil = try reader.get()
+            }
+            self = .snapshotDetails(snapshots)
         case 18: self = try .overlay(reader.get(), reader.get(), reader.get())
         case 32: self = try .listings(reader.get(), sets: reader.get())
         case 33: self = try .sourceSettings(reader.get())

@@ -229,9 +229,10 @@ extension MasterGroup {
     func rotation() throws {
         let group = MasterGroup(masters: 1, servers: 3)
         try group.lead(with: 0)
-        func show(keys: [UInt64], peers: Set<Peer>) -> [CellEvent.Kind] {
+        func show(keys: [UInt8], peers: Set<Peer>) -> [CellEvent.Kind] {
             var seen = NodeSurroundings(space: DiskSpace(free: 1 << 40), connections: .init())
-            (seen.keys, seen.rotatingPeers) = (keys, peers)
+            seen.keys = keys.compactMap { CellKey(bytes: [UInt8](repeating: $0, count: 32)) }
+            seen.rotatingPeers = peers
             group.deliver(.surroundings(seen), to: 0)
             group.run(milliseconds: 6_000)
             return group.events(.rotationStarted, .rotationFinished).map(\.kind)

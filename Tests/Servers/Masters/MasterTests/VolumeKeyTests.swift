@@ -20,7 +20,8 @@ private final class ManagedCell {
         cell = try VolumeGroup(hasReceipts: true)
         let root = try cell.create("home", in: cell.directory, kind: .directory).attributes.inode
         key = ClientKey(
-            id: 5, name: "driver", root: root, squashesRoot: false, managesVolumes: managesVolumes)
+            id: 5, name: "driver", root: root, squashesRoot: false,
+            role: managesVolumes ? .volumes : .files)
         home = try convert(root)
         own = try convert(cell.create("own", in: root, kind: .directory).attributes.inode)
         other = try convert(cell.create("other", in: .root, kind: .directory).attributes.inode)
@@ -138,7 +139,7 @@ private func volumes(_ reply: MetadataReply?) -> [VolumeStatus]? {
 
     @Test("The right changes one byte of a key's released encoding")
     func format() throws {
-        let key = ClientKey(id: 5, name: "driver", managesVolumes: true)
+        let key = ClientKey(id: 5, name: "driver", role: .volumes)
         let ordinary = ClientKey(id: 5, name: "driver", squashesRoot: false)
         func bytes(_ key: ClientKey) -> [UInt8] {
             var writer = ByteWriter(capacity: 64)

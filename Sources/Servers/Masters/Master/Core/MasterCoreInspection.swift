@@ -41,7 +41,9 @@ extension MasterCore {
     package var validKeys: ValidKeys {
         let hasCaughtUp =
             isLeading || !local.checkpoints.pausesPaxos && local.log.hasCaughtUp(context.now)
-        return ValidKeys(ids: context.metadata.keys.list.ids, isCurrent: hasCaughtUp)
+        var keys = ValidKeys(ids: context.metadata.keys.list.ids, isCurrent: hasCaughtUp)
+        keys.observers = context.metadata.keys.observers
+        return keys
     }
 
     /// A master is ready if it can vote and has applied the chosen entries. Another master can then

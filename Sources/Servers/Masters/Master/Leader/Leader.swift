@@ -24,6 +24,7 @@ struct Leader: Sendable {
     var blockers = BlockingClients()
     var silent = SilentSessions()
     var permits: PermitIssuer
+    @Indirect var keys = KeyWatch()
     private var fences = FenceWatch()
     var volumes = VolumeScheduler()
     /// Monitors chunk servers, and places, repairs and balances replicas.

@@ -25,6 +25,7 @@ extension Leader {
         guard request.address.key == 0 || KeyCheck.admit(&request, &requests, &context) else {
             return
         }
+        keys.note(request, local, &context)
         if context.metadata.cluster.lastSet == 0 || rollback.hasLostEntries,
             awaitsRecovery(request, context)
         {
@@ -270,7 +271,7 @@ extension Leader {
         case .read(let read): try result(of: read, for: queued, context)
         case .session(let call): try result(of: call, for: queued, context)
         case .admin(let query):
-            try CellReport(self, local, context).answer(query, to: queued.address.peer)
+            try CellReport(self, local, context).answer(query, to: queued.address)
         }
     }
 
@@ -299,11 +300,10 @@ extension Leader {
             if case .volume(.jobs([], _)) = reply, let job = losses.takeEncoding(now: context.now) {
                 return .volume(.jobs([job], isSweeping: true))
             }
-            guard case .volume(.storage(var report)) = reply,
-                context.isOutdated(queued.address.peer)
-            else { return reply }
-            report.supplement = StorageReport.Supplement()
-            return .volume(.storage(report))
+            guard case .volume(let inner) = reply, context.isOutdated(queued.address.peer) else {
+                return reply
+            }
+            return .volume(inner.withoutNewFields)
         case .statistics:
             let statistics = supervisor.cluster.servers.statistics(context)
             return statistics.map { .statistics($0) } ?? .outcome(.retry)

@@ -75,7 +75,7 @@ extension Change {
         switch self {
         case .openSession, .renewSession, .releaseOrphans, .closeSession, .unlock, .operate: true
         case .volume(.release), .volume(.refreshed), .volume(.removeSnapshot), .volume(.purge): true
-        case .succeed: true
+        case .succeed, .volume(.unlockSnapshot): true
         default: false
         }
     }

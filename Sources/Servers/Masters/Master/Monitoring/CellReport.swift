@@ -29,7 +29,19 @@ package struct CellReport {
         (self.leader, self.local, self.context) = (leader, local, context)
     }
 
-    @inline(never) func answer(_ query: AdminQuery, to peer: Peer) throws(FileError)
+    @inline(never) func answer(_ query: AdminQuery, to address: ReplyAddress) throws(FileError)
+        -> MetadataReply
+    {
+        let reply = try answer(query, of: address.key, to: address.peer)
+        guard let key = metadata.keys.key(address.key), case .cell(let inner) = reply else {
+            return reply
+        }
+        guard key.reachesFiles else { return .cell(inner.withoutFileNames) }
+        guard case .keys(let all) = inner else { return reply }
+        return .cell(.keys(all.map(\.withoutSecret)))
+    }
+
+    private func answer(_ query: AdminQuery, of key: UInt64, to peer: Peer) throws(FileError)
         -> MetadataReply
     {
         switch query {
@@ -50,14 +62,20 @@ package struct CellReport {
         case .facts: return .facts(metadata.cellFacts)
         case .cell(.losses(let cursor)) where context.isOutdated(peer):
             return .cell(.losses(losses(after: cursor).withoutNewKinds))
-        case .cell(let query): return .cell(answer(query))
+        case .cell(.keySecrets(let id)) where key == 0 || metadata.keys.key(id)?.isIssuable != true:
+            throw .notPermitted
+        case .cell(let query): return .cell(answer(query, of: key))
         // `MasterCore` answers these itself.
         case .order, .checkpoint, .part: throw .invalid
         }
     }
 
-    private func answer(_ query: CellQuery) -> CellReply {
+    private func answer(_ query: CellQuery, of key: UInt64) -> CellReply {
         switch query {
+        case .keySecrets(let id):
+            .keySecrets(local.resources.surroundings.keys.map { $0.issue(id, to: key) })
+        case .keyActivity(let ids):
+            .keyActivity(ids.compactMap { leader.keys.lastUse(of: $0, metadata) })
         case .diagnostics: .diagnostics(diagnostics)
         case .grayFaults: .grayFaults(grayFaults)
         case .hosts: .hosts(hosts)

@@ -4,8 +4,8 @@
 //   request                              reply
 //   with a key that the log lacks        sessionDead, or accessDenied without a session
 //   in the session of another key        accessDenied
-//   about the whole cell                 notPermitted
-//   a list of volumes or snapshots       notPermitted, unless the key manages volumes
+//   about the whole cell                 notPermitted, unless the key's role allows it
+//   about volumes or snapshots           the same; stale outside the key's directory
 //   about an inode outside the key's     stale, as if the inode did not exist
 //   directory
 //
@@ -203,14 +203,11 @@ extension MasterState {
     {
         let wanted: Rights
         switch query {
-        case .admin: return .notPermitted
-        // `VolumeReport` omits the volumes that the key does not manage.
-        case .read(.volume(.volumeDetails)), .read(.volume(.volumeAt)),
-            .read(.volume(.storage)):
-            return key.managesVolumes ? nil : .notPermitted
-        case .read(.volume(.snapshotDetails(let id))) where key.managesVolumes:
-            return tree.isManaged(id, by: key) ? nil : .stale
-        case .read(.volume(let query)) where query.needsCellKey: return .notPermitted
+        case .admin(let query): return query.roles.contains(key.role) ? nil : .notPermitted
+        case .read(.volume(let query)) where query.isManagement:
+            guard query.roles.contains(key.role) else { return .notPermitted }
+            return query.volume(in: tree).map { tree.isManaged($0, by: key) } == false
+                ? .stale : nil
         // Without a session, the answer would not be limited to the key's directory.
         case .read(.volume(.deletedFiles)) where session == .none:
             return .accessDenied

@@ -90,7 +90,7 @@ struct VolumeReport {
             }
             return .shortfalls(page.files, next: page.next)
         case .volumeDetails(let last):
-            let limit = key == nil ? Self.volumePage + 1 : Int.max
+            let limit = key?.role.observesCell ?? true ? Self.volumePage + 1 : Int.max
             let rest = Array(
                 tree.volumes.all(after: last, limit: limit).lazy.filter(isVisible)
                     .prefix(Self.volumePage + 1))
@@ -98,14 +98,14 @@ struct VolumeReport {
             return .volumeDetails(
                 page, next: rest.count > page.count ? page.last?.volume.id : nil,
                 isEnabled: tree.hasVolumes,
-                conflict: tree.volumes.conflict.flatMap { visible([$0])[0] })
+                conflict: visible(file: tree.volumes.conflict))
         case .volumeAt(let directory):
             let found = [tree.conversions.volume(at: directory, tree.volumes)].compactMap(\.self)
                 .filter(isVisible)
             let conflict = tree.conversions.conflict(at: directory)
             return .volumeDetails(
                 statuses(of: found), next: nil, isEnabled: tree.hasVolumes,
-                conflict: conflict.flatMap { visible([$0])[0] })
+                conflict: visible(file: conflict))
         case .staleMirrors:
             let stale = tree.volumes.all.filter { volume in
                 let limit = UInt64(volume.schedule.maxAgeSeconds)
@@ -114,7 +114,8 @@ struct VolumeReport {
             return .volumeDetails(
                 statuses(of: Array(stale.prefix(VolumeFault.limit))), next: nil,
                 isEnabled: tree.hasVolumes, conflict: nil)
-        case .snapshotDetails(let volume): return .snapshotDetails(tree.snapshots.all(of: volume))
+        case .snapshotDetails(let volume):
+            return .snapshotDetails(tree.snapshotDetails(of: volume, at: context.logTime))
         case .changedInodes(let pair, let cursor):
             let page = try SnapshotComparison(pair, of: tree).inodes(from: cursor)
             return .inodes(page.inodes, next: page.next)
@@ -170,6 +171,10 @@ struct VolumeReport {
             !root.isEmpty && path.starts(with: root + [UInt8(ascii: "/")])
                 ? Array(path.dropFirst(root.count)) : nil
         }
+    }
+
+    private func visible(file path: [UInt8]?) -> [UInt8]? {
+        key?.reachesFiles == false ? nil : path.flatMap { visible([$0])[0] }
     }
 
     private func paths(of volumes: [Volume]) -> [[UInt8]] {

@@ -13,6 +13,7 @@ struct VolumeScheduler: Sendable {
     private var coldBarriers = ScheduleTimer()
     private var refreshes = RefreshReview()
     private var steps = StepTimer()
+    private var locks = LockTimer()
     private var expiries = ExpiryQueue()
     @Indirect private(set) var jobs = LayerJobs()
 
@@ -67,11 +68,11 @@ struct VolumeScheduler: Sendable {
         let (session, number, tree) = (
             queued.session, queued.request.message.number, context.metadata.tree
         )
-        if change.needsCellKey {
+        if change.isManagement {
             // Start no barrier for a change that the state machine will refuse to a client key.
             if queued.address.key != 0 {
                 guard let key = context.metadata.keys.key(queued.address.key),
-                    tree.refusal(ofManagement: change, with: key) == nil
+                    tree.refusal(ofManagement: change, with: key, by: session) == nil
                 else { return nil }
             }
             if let refusal = refusal(of: change, context) { return .refuse(refusal) }
@@ -225,6 +226,7 @@ struct VolumeScheduler: Sendable {
         }
         let hasRoom = resources.shortage == nil
         jobs.advance(&context)
+        advanceLocks(&context)
         let isCheckDue = schedules.takeCheck(now: context.now)
         if hasRoom { beginSchedules(context) } else { schedules.cancelRound() }
         if context.metadata.tree.hasCodes { beginColdBarriers(&context) }
@@ -240,6 +242,15 @@ struct VolumeScheduler: Sendable {
         guard steps.begin(now: context.now) else { return }
         let step = Command.Action.maintainScope(expiries.beginStep(), isShortOfSpace: mustPurge())
         context.submit(step, for: .volumeStep)
+    }
+
+    private mutating func advanceLocks(_ context: inout MasterContext) {
+        guard let mark = context.metadata.tree.snapshots.locks.clock?.mark,
+            let end = context.metadata.tree.snapshots.locks.nextEnd,
+            let elapsed = locks.measure(since: mark, nextEnd: end, now: context.now),
+            !context.proposals.isPending(.locks)
+        else { return }
+        context.submit(.advanceLocks(by: elapsed, since: mark), for: .locks)
     }
 
     /// Recalls the delegations and the labels that conversions wait for (V9).

@@ -33,7 +33,7 @@ package struct ScheduleTimer: Sendable {
     /// Lets new settings take effect at once. A new schedule does not wait for the running round.
     package mutating func expedite(after change: VolumeChange) {
         switch change {
-        case .configure(let volume, _), .schedule(let volume, _), .mirror(let volume, nil),
+        case .configure(let volume, _), .schedule(let volume, _, _), .mirror(let volume, nil),
             .limitMetadata(let volume, _):
             (nextCheck, hasNews) = (.zero, true)
             if !round.isEmpty { round = round.filter { $0 != volume } + [volume] }
@@ -71,6 +71,26 @@ package struct ScheduleTimer: Sendable {
         let count = (failures[volume]?.count ?? 0) + 1
         failures[volume] = (count, now + Limits.barrierRetry * (count < Self.attempts ? 1 : 30))
         return count == Self.attempts
+    }
+}
+
+/// Measures the time that ends the locks of snapshots (V40).
+package struct LockTimer: Sendable {
+    /// An election loses at most this much of the measured time.
+    private static let interval = Interval.seconds(60)
+
+    /// The lock clock's mark, and when this leader first saw it.
+    private var start: (mark: Timestamp, at: Instant)?
+
+    package init() {}
+
+    /// The time since the mark, if the log must record it now.
+    package mutating func measure(since mark: Timestamp, nextEnd: Interval, now: Instant)
+        -> Interval?
+    {
+        if start?.mark != mark { start = (mark, now) }
+        guard let start, now - start.at >= min(nextEnd, Self.interval) else { return nil }
+        return now - start.at
     }
 }
 

@@ -13,6 +13,7 @@ package enum Purpose: Hashable, Sendable {
     case coldBarrier(VolumeID)
     case createSet, createGroup, confirm, operate, seed, skipRestore, absentDisks
     case tick, checkpoint, fence, event, volumeStep, archive, exemption, eviction, date, verdicts
+    case locks
 }
 
 package struct Proposals: Sendable {
