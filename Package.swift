@@ -88,7 +88,7 @@ let folders: [[Target]] = [
     folder(
         "Sources/Servers/Runtime",
         module("LogStore", "Base", "Blocks"),
-        module("DiskIO", "Base", "Platform", "LogStore", "CAIO", log),
+        module("DiskIO", "Base", "Platform", "LogStore", "CAIO", "CCrypto", log),
         module(
             "Node", "Base", "Platform", "LogStore", "Wire", "DiskIO", "Transport", log, nioCore,
             nioPosix)),
@@ -161,7 +161,8 @@ let folders: [[Target]] = [
     folder(
         "Sources/Programs",
         program(
-            "martlet", "Base", "Platform", "LogStore", "Wire", "Transport", "Node", "Master",
+            "martlet", "Base", "Platform", "LogStore", "DiskIO", "Wire", "Transport", "Node",
+            "Master",
             "ChunkServer", "ClientSessions", "ClientData", "Client", "ClientAdmin", "LayerWorker",
             "Mount", "MartletKit", "VolumeTools", "MartletAdmin", "S3Gateway", log, arguments,
             files: ["Page/index.html", "Page/page.css", "Page/page.js"], settings: unoptimized)),

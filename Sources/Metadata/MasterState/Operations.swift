@@ -38,6 +38,9 @@ extension MasterState {
             case .auditSet(let set): try cluster.noteLostWrites(of: set)
             case .doubtSet(let set, let number): try doubt(set, intactThrough: number)
             case .acceptFiles(let files): accept(files)
+            case .noteKeyCopy(let key):
+                settings.copiedKey = key
+                events.note(.keyCopyChecked, 0)
             case .setMedium(let disk, let medium, let isDetected):
                 try cluster.setMedium(of: disk, to: medium, isDetected: isDetected, &events)
             case .together(let operations, _): try operateTogether(operations)

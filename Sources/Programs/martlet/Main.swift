@@ -103,7 +103,8 @@ struct Martlet: ParsableCommand {
         name: "Setup",
         subcommands: [
             Up.self, Down.self, Initialize.self, JoinCommand.self, KeyCommand.self,
-            ConfigCommand.self, MountCommand.self, Unmount.self, S3Command.self,
+            EncryptCommand.self, ConfigCommand.self, MountCommand.self, Unmount.self,
+            S3Command.self,
         ])
     private static let files = CommandGroup(
         name: "File",

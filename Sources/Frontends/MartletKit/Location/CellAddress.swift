@@ -148,7 +148,7 @@ extension CellTarget {
             let address = PeerAddress(network: try networkAddress(host), socket: "", machine: "")
             return MasterTarget(id: nil, address: address)
         }
-        self.init(cell: cell, keys: KeyRing(file.keys), masters: masters)
+        self.init(cell: cell, keys: file.ring, masters: masters)
     }
 }
 

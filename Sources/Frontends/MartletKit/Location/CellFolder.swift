@@ -201,7 +201,7 @@ package struct CellFolder: Sendable {
     /// The connection target for a local client. `key` overrides the cell key.
     package func target(key: String? = nil) throws(MartletError) -> CellTarget {
         let description = try description()
-        let keys = KeyRing(try KeyFile(reading: key ?? keyPath, forClient: true).keys)
+        let keys = try KeyFile(reading: key ?? keyPath, forClient: true).ring
         return CellTarget(
             cell: description.cell, keys: keys,
             masters: description.masters.map { master in

@@ -1,7 +1,10 @@
 // Key files have one line per key. During a key rotation there are two. The old key comes first.
 //
+//   storage KEY
 //   KEY CELL [tls] [client=ID authority=POINT]
 //
+//   storage  only with the cell key of a cell that encrypts its disks. It comes first, because
+//            release 0.3.0 then refuses the file instead of dropping the line in a rotation
 //   KEY      64 hexadecimal digits
 //   CELL     the id of the cell, 32 of them; it may be missing where cell.json tells it
 //   tls      from other hosts it opens nothing without TLS
@@ -22,14 +25,17 @@ package struct KeyFile: Sendable {
 
     /// At least one, the newest first.
     package let keys: [CellKey]
-    package let cell: CellID?
+    package var cell: CellID?
+    package var storage: StorageKey?
     /// The ID of a client key; nil for the cell key.
     package var keyID: UInt64? { keys[0].client?.id }
 
-    package init(_ keys: [CellKey], of cell: CellID?) {
-        self.keys = keys
-        self.cell = cell
+    package init(_ keys: [CellKey], storage: StorageKey? = nil, of cell: CellID?) {
+        (self.keys, self.storage, self.cell) = (keys, storage, cell)
     }
+
+    /// A new ring with the file's keys.
+    package var ring: KeyRing { KeyRing(keys, storage: storage) }
 
     private static let kind = "cell key (`martlet init` creates one)"
 
@@ -68,8 +74,17 @@ package struct KeyFile: Sendable {
         func wrong(_ what: String) -> MartletError { .init(.denied, "\(source) contains \(what)") }
         var keys: [CellKey] = []
         var cells: Set<CellID> = []
+        var storage: StorageKey?
         for line in file.lines {
             let words = line.content.split(whereSeparator: \.isWhitespace)
+            if words[0] == "storage" {
+                let bytes = words.dropFirst().first.flatMap { [UInt8](hexadecimal: $0) }
+                guard let key = bytes.flatMap(StorageKey.init(bytes:)), storage ?? key == key else {
+                    throw wrong("a damaged storage key in line \(line.number); copy the file again")
+                }
+                storage = key
+                continue
+            }
             cells.formUnion(words.prefix(2).compactMap { CellID(hexadecimal: $0) })
             guard var key = CellKey(hexadecimal: words[0]) else {
                 // A damaged new key must not pass for a note.
@@ -93,19 +108,21 @@ package struct KeyFile: Sendable {
         guard cells.count < 2, keys.count <= Hello.mostKeys,
             keys.allSatisfy({ $0.client?.id == keys[0].client?.id })
         else { throw wrong("unrelated keys; put each in its own file") }
-        self.init(keys, of: cells.first)
+        self.init(keys, storage: storage, of: cells.first)
     }
 
     package var text: String {
-        keys.reversed().map { key in
-            var words = [key.bytes.hexadecimal] + (cell.map { ["\($0)"] } ?? [])
-            if key.isSecure { words.append("tls") }
-            if let client = key.client {
-                words.append("client=\(String(client.id, radix: 16))")
-                words.append("authority=\(client.authority.hexadecimal)")
-            }
-            return words.joined(separator: " ") + "\n"
-        }.joined()
+        let head = storage.map { "storage \($0.bytes.hexadecimal)\n" } ?? ""
+        return head
+            + keys.reversed().map { key in
+                var words = [key.bytes.hexadecimal] + (cell.map { ["\($0)"] } ?? [])
+                if key.isSecure { words.append("tls") }
+                if let client = key.client {
+                    words.append("client=\(String(client.id, radix: 16))")
+                    words.append("authority=\(client.authority.hexadecimal)")
+                }
+                return words.joined(separator: " ") + "\n"
+            }.joined()
     }
 
     /// Writes a new file with mode 0600. A replaced file keeps its owner and group access, because
@@ -117,8 +134,12 @@ package struct KeyFile: Sendable {
             owner: old.map { ($0.st_uid, $0.st_gid) } ?? owner)
     }
     /// Creates the key file of a new cell.
-    package static func make(at path: String, cell: CellID) throws(MartletError) {
-        try KeyFile([.fresh()], of: cell).write(to: path)
+    package static func make(at path: String, cell: CellID, encrypts: Bool = false)
+        throws(MartletError)
+    {
+        let key = CellKey.fresh()
+        let storage = encrypts ? StorageKey(fromCellKey: key.bytes) : nil
+        try KeyFile([key], storage: storage, of: cell).write(to: path)
     }
 
     /// Reloads the key file every second for the life of the process. A server accepts only the
@@ -159,7 +180,7 @@ package struct KeyFile: Sendable {
                     unchanged = nil
                     let file = try KeyFile(TextFile(bytes, from: path, .failed), from: path)
                     file.warnIfReadable(path)
-                    guard file.keys != ring.all else {
+                    guard file.keys != ring.all || file.storage != ring.storage else {
                         (reported, unchanged) = (nil, bytes)
                         continue
                     }
@@ -171,7 +192,14 @@ package struct KeyFile: Sendable {
                         throw MartletError(
                             .denied, "\(path) has none of the current keys; restart to use it")
                     }
+                    guard !isServer || ring.storage ?? file.storage == file.storage else {
+                        throw MartletError(
+                            .denied,
+                            "\(path) has lost the storage key, without which this server cannot "
+                                + "start again; restore the file from another server or your safe")
+                    }
                     ring.replace(with: file.keys)
+                    ring.storage = file.storage
                     let which = file.keys.count > 1 ? "the new and the old key are" : "its key is"
                     log.notice("\(path) has changed: \(which) in use")
                 } catch {

@@ -21,7 +21,7 @@ package enum MetadataItem: UInt8, Comparable {
     case diskMedium
     case inquiry, failedChunk, clearedChunk
     case scheduleLock, lockClock, snapshotLock
-    case keyActivity
+    case keyActivity, copiedKey
 
     package static func < (left: Self, right: Self) -> Bool { left.rawValue < right.rawValue }
 }

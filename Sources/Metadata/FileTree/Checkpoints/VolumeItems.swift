@@ -70,7 +70,7 @@ struct VolumeItemEncoder: Sendable {
             .loadedSet, .lock, .reservation, .settings, .facts, .event, .key, .restrictedSession,
             .policy, .expiredKey, .planThreshold, .archive, .pinnedLayer, .predecessor,
             .discardedSet, .calendar, .absentDisk, .elections, .archiveChunk, .diskMedium, .inquiry,
-            .failedChunk, .clearedChunk, .keyActivity, nil:
+            .failedChunk, .clearedChunk, .keyActivity, .copiedKey, nil:
             preconditionFailure("not an item of volumes")
         }
     }
@@ -137,7 +137,7 @@ enum VolumeItemDecoder {
             .loadedSet, .lock, .reservation, .settings, .facts, .event, .key, .restrictedSession,
             .policy, .expiredKey, .planThreshold, .archive, .pinnedLayer, .predecessor,
             .discardedSet, .calendar, .absentDisk, .elections, .archiveChunk, .diskMedium, .inquiry,
-            .failedChunk, .clearedChunk, .keyActivity:
+            .failedChunk, .clearedChunk, .keyActivity, .copiedKey:
             return false
         }
         return true

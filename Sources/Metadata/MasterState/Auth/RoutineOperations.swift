@@ -18,7 +18,7 @@ extension MasterState {
             parts.allSatisfy { isRoutine($0) && !(isForced && $0.isRemoval) }
         // Stray replicas are the last resort of a set that has lost its members.
         case .emptyTrash, .setTrashHours: false
-        case .adopt, .discard, .acceptLoss, .abandonSet, .auditSet, .doubtSet: false
+        case .adopt, .discard, .acceptLoss, .abandonSet, .auditSet, .doubtSet, .noteKeyCopy: false
         }
     }
 }

@@ -104,6 +104,7 @@ package struct CheckpointDecoder: Sendable {
         case .restrictedSession: try state.keys.readRestrictedSession(&reader, state.sessions)
         case .policy: try state.settings.readPolicy(&reader)
         case .expiredKey: try state.keys.readExpiredKey(&reader)
+        case .copiedKey: state.settings.copiedKey = try reader.read(UInt64.self)
         case .keyActivity: try state.keys.history.read(&reader)
         case .archive: try state.archive.read(&reader, of: state.cluster)
         case .archiveChunk: try state.archive.add(reader.get(), of: state.cluster)

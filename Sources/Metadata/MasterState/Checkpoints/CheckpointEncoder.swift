@@ -118,6 +118,7 @@ package struct CheckpointEncoder: Sendable {
         case .inquiry: writer.walk(state.doubts.inquiries) { $0.put($1) }
         case .failedChunk: writer.walk(state.doubts.failed) { $0.put($1.judged) }
         case .clearedChunk: writer.walk(state.doubts.cleared) { $0.put($1.judged) }
+        case .copiedKey: writer.writeOnce(state.settings.copiedKey) { $0.write($1) }
         case .keyActivity: writer.walk(state.keys.history.entries) { $0.put($1) }
         case .planThreshold: writer.writeOnce(state.rebalancer.threshold) { $0.write($1) }
         }

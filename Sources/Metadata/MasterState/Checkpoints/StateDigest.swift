@@ -53,6 +53,7 @@ extension MasterState {
         for entry in doubts.failed { sum.add(entry.judged.encode) }
         for entry in doubts.cleared { sum.add(entry.judged.encode) }
         for entry in keys.history.entries { sum.add(entry.encode) }
+        if let key = settings.copiedKey { sum.add { $0.write(key) } }
         return sum.finish()
     }
 }

@@ -9,6 +9,8 @@ package import Base
 package struct SettingsTable: Sendable {
     private(set) var facts = CellFacts()
     private(set) var policy = CellPolicy()
+    /// The fingerprint of the storage key of which an operator has verified a copy.
+    package internal(set) var copiedKey: UInt64?
 
     /// The values of `martlet config` that are not part of the policy.
     package var values: CellSettings { facts.settings }

@@ -14,6 +14,7 @@ package import MartletKit
 import Master
 import Node
 import Platform
+import Transport
 import Wire
 
 package struct MetadataRestore {
@@ -62,7 +63,7 @@ package struct MetadataRestore {
             throw MartletError(.refusedAsUnsafe, "\(file): \(error); nothing was changed")
         }
         do throws(MartletError) {
-            for place in places { try Self.make(place, dump, masters, size) }
+            for place in places { try Self.make(place, dump, masters, size, target.keys.storage) }
         } catch {
             for place in places { try? Self.clear(place) }
             throw error
@@ -93,7 +94,8 @@ package struct MetadataRestore {
     }
 
     private static func make(
-        _ place: Place, _ dump: MetadataDump, _ masters: [MasterMember], _ size: Int?
+        _ place: Place, _ dump: MetadataDump, _ masters: [MasterMember], _ size: Int?,
+        _ key: StorageKey?
     ) throws(MartletError) {
         try LocalFile.makeDirectories(place.folder)
         try clear(place)
@@ -101,7 +103,7 @@ package struct MetadataRestore {
         do throws(NodeError) {
             try MasterFolder.make(
                 at: place.temporary, dump, id: place.id, masters: masters,
-                disk: DiskID(rawValue: random.next()), segmentSize: size,
+                disk: DiskID(rawValue: random.next()), segmentSize: size, key: key,
                 logger: Logger(label: "meta-load"))
         } catch {
             throw MartletError(.failed, "\(place.temporary): \(error)")

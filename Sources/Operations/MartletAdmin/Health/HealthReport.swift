@@ -56,6 +56,7 @@ package struct HealthReport: PlainReport {
         try self.init(
             overview, admin, try DamagedFile.all(overview, admin, withPaths: withPaths),
             try LostFiles(admin), Self.shortMasters(overview.status, admin.target))
+        if let note = try admin.encryption()?.note { notes.append(note) }
     }
 
     /// Judges a cell without damaged records.

@@ -94,7 +94,7 @@ extension CellEvent {
         case .format: "all servers support log format \(subject)"
         case .adoption: "martlet meta adopt was run to bring the restored sets online"
         case .keyMade, .keyRenewed, .keyExpired, .keyRevoked, .keyUsed, .joined, .joinedFrom,
-            .rotationStarted, .rotationFinished:
+            .rotationStarted, .rotationFinished, .keyCopyChecked:
             keySentence
         case .volumeCreated: "volume \(show(name)) was created"
         case .volumeChanged: "the settings of volume \(show(name)) were changed"
@@ -123,6 +123,7 @@ extension CellEvent {
         case .joinedFrom: "\(name.prefix { $0 != " " }) was used from\(name.drop { $0 != " " })"
         case .rotationStarted: "key rotation started: servers accept the old and the new cell key"
         case .rotationFinished: "key rotation finished: every running server accepts one cell key"
+        case .keyCopyChecked: "a copy of the key file was verified"
         case .keyUsed:
             "key \(name.prefix { $0 != " " }) was first used from\(name.drop { $0 != " " })"
         default: preconditionFailure("not an event of keys")

@@ -6,8 +6,11 @@ import Wire
 
 package struct ChunkServerReport: PlainReport {
     private let overview: CellOverview
+    private let encryption: EncryptionStatus
 
-    package init(_ overview: CellOverview) { self.overview = overview }
+    package init(_ overview: CellOverview, _ encryption: EncryptionStatus? = nil) {
+        (self.overview, self.encryption) = (overview, encryption ?? EncryptionStatus())
+    }
 
     private func state(_ server: ServerStatus) -> String {
         let isDraining = overview.isDraining(server)
@@ -26,7 +29,7 @@ package struct ChunkServerReport: PlainReport {
     package var text: String {
         var rows = [
             ["CHUNK SERVER", "ID", "RACK", "STATE", "SETS", "USED", "CAPACITY", "USE", "TRASH"]
-                + ["MEDIUM"]
+                + ["MEDIUM", "ENCRYPTED"]
         ]
         for server in overview.servers {
             let used = server.total(\.used)
@@ -39,11 +42,12 @@ package struct ChunkServerReport: PlainReport {
                 Amounts.human(used), Amounts.human(capacity),
                 Amounts.decimal(percent, places: 1) + " %",
                 Amounts.human(overview.strayBytes(on: server)), overview.medium(of: server) ?? "-",
+                encryption.text(of: .chunkServer, server.id.rawValue, isUp: server.isUp),
             ])
             for disk in server.lost {
                 rows.append([
                     server.name, "disk \(disk)", "-", "lost",
-                    "\(overview.setCount(on: disk))", "-", "-", "-", "-", "-",
+                    "\(overview.setCount(on: disk))", "-", "-", "-", "-", "-", "-",
                 ])
             }
         }
@@ -67,7 +71,7 @@ package struct ChunkServerReport: PlainReport {
                         "id": "\(disk)", "sets": overview.setCount(on: disk),
                     ])
                 },
-            ])
+            ]) + encryption.json(of: .chunkServer, server.id.rawValue, isUp: server.isUp)
         }
         return JSON(["schema": 1, "chunkservers": servers])
     }

@@ -6,8 +6,11 @@ package import Wire
 
 package struct MasterReport: PlainReport {
     private let status: CellStatus
+    private let encryption: EncryptionStatus
 
-    package init(_ status: CellStatus) { self.status = status }
+    package init(_ status: CellStatus, _ encryption: EncryptionStatus?) {
+        (self.status, self.encryption) = (status, encryption ?? EncryptionStatus())
+    }
 
     private var leader: MasterStatus? { status.masters.first(where: \.isLeader) }
     private var ballot: String {
@@ -17,6 +20,7 @@ package struct MasterReport: PlainReport {
     package var text: String {
         var rows = [
             ["MASTER", "ADDRESS", "STATE", "VOTE", "DURABLE", "APPLIED", "LAG", "SNAPSHOT"]
+                + ["ENCRYPTED"]
         ]
         for master in status.masters {
             rows.append([
@@ -24,6 +28,7 @@ package struct MasterReport: PlainReport {
                 master.isVoter && !master.isStranger ? "yes" : "no", "\(master.durable)",
                 "\(master.chosen)", "\(master.lag(behind: status.chosen))",
                 "\(master.checkpoint)",
+                encryption.text(of: .master, UInt64(master.id.rawValue), isUp: master.isUp),
             ])
         }
         return """
@@ -39,7 +44,10 @@ package struct MasterReport: PlainReport {
             "schema": 1, "configuration": status.configuration,
             "leader": leader.map { $0.id.rawValue }, "ballot": ballot,
             "chosen": status.chosen.rawValue, "applied": status.applied.rawValue,
-            "masters": status.masters.map { $0.json(chosen: status.chosen) },
+            "masters": status.masters.map {
+                $0.json(chosen: status.chosen)
+                    + encryption.json(of: .master, UInt64($0.id.rawValue), isUp: $0.isUp)
+            },
         ])
     }
 }

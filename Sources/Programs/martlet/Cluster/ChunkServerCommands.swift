@@ -16,7 +16,7 @@ struct ChunkServerList: ParsableCommand {
 
     mutating func run() throws {
         try cell.show("chunkserver list", asJSON: json) {
-            ChunkServerReport(try $0.overview(with: []))
+            ChunkServerReport(try $0.overview(with: []), try $0.encryption())
         }
     }
 }

@@ -18,7 +18,9 @@ struct MasterList: ParsableCommand {
     var json = false
 
     mutating func run() throws {
-        try cell.show("master list", asJSON: json) { MasterReport(try $0.status("master list")) }
+        try cell.show("master list", asJSON: json) {
+            MasterReport(try $0.status("master list"), try $0.encryption())
+        }
     }
 }
 

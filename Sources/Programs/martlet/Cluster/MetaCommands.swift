@@ -165,7 +165,7 @@ struct MetaLoad: ParsableCommand {
             let targets = masters.map { MasterTarget(id: $0.id, address: $0.address) }
             return (
                 [Place(id: MasterID(rawValue: id), folder: dir)], masters,
-                CellTarget(cell: cell, keys: KeyRing(file.keys), masters: targets), size
+                CellTarget(cell: cell, keys: file.ring, masters: targets), size
             )
         }
         guard dir == nil, id == nil, peers == nil, key == nil,

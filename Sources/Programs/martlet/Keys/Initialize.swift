@@ -11,7 +11,7 @@ struct Initialize: ParsableCommand {
         commandName: "init", abstract: "Create the id and key of a multi-host cell.",
         discussion: """
             Prints the commands that start the servers. Copy the key file to every server and \
-            keep it secret. Connections between hosts use TLS.
+            keep it secret. Connections between hosts use TLS, and the servers encrypt their disks.
             """)
 
     @Option(help: "The hosts of 1, 3, 5 or 7 masters: HOST[:PORT],…")
@@ -20,6 +20,8 @@ struct Initialize: ParsableCommand {
     var key = "cell.key"
     @Option(help: "Number of replicas per chunk.")
     var goal = 3
+    @Flag(help: "Do not encrypt the disks, for example because they are on LUKS.")
+    var noEncryption = false
     @Flag(help: "Print JSON.")
     var json = false
 
@@ -35,12 +37,15 @@ struct Initialize: ParsableCommand {
                 "\(key) already exists: replacing it would lock you out of its cell")
         }
         let cell = newCellID()
-        try KeyFile.make(at: key, cell: cell)
+        try KeyFile.make(at: key, cell: cell, encrypts: !noEncryption)
         let peers = hosts.enumerated().map { "\($0.offset + 1)=\($0.element)" }
             .joined(separator: ",")
         if json {
             let list = hosts.enumerated().map { JSON(["id": $0 + 1, "address": $1]) }
-            return print(json: ["cell": "\(cell)", "key": LocalFile.absolute(key), "masters": list])
+            return print(json: [
+                "cell": "\(cell)", "key": LocalFile.absolute(key), "masters": list,
+                "encrypted": !noEncryption,
+            ])
         }
         print("created cell \(cell). Copy \(key) to every host, readable only by its owner.\n")
         for (index, host) in hosts.enumerated() {
@@ -58,5 +63,10 @@ struct Initialize: ParsableCommand {
         print(
             "then:\n  martlet mount \(hosts.joined(separator: ",")) /mnt/martlet "
                 + "-o key=\(key.shellQuoted)")
+        guard !noEncryption else { return }
+        print(
+            "\nThe disks are encrypted: without \(key), their data is lost for good. Keep a copy "
+                + "outside the servers, in a safe or a password manager, and verify it:\n"
+                + "  martlet key check COPY --cell \(hosts.joined(separator: ","))")
     }
 }

@@ -47,10 +47,13 @@ struct KeyToken: ParsableCommand {
         }
         let id = UInt64.random(in: 1 ... .max)
         let own = target.keys.current.clientKey(id)
+        try admin.requireStorageKey(in: try cell.address().keyPath)
+        // The token names the cell. Without its id, the file also fits during a rotation.
+        let file = KeyFile(target.keys.all, storage: target.keys.storage, of: nil)
         let token = ClientKey(
             id: id, name: "token-" + String(id >> 32, radix: 16), squashesRoot: false,
             until: try admin.end(after: time),
-            sealed: own.sealed(Array(KeyFile(target.keys.all, of: target.cell).text.utf8)))
+            sealed: own.sealed(Array(file.text.utf8)))
         try admin.perform(.allow(token), token.name)
         let hosts = masters.voters.map(\.address.network).joined(separator: ",")
         // Arguments are visible to all users of the new host.
@@ -169,9 +172,9 @@ struct JoinCommand: ParsableCommand {
         } catch {
             throw error == .accessDenied ? spent : MartletError(file: error, "join")
         }
-        return (
-            try KeyFile(TextFile(text: target.keys.current.sealed(sealed).text), from: "the token"),
-            masters
-        )
+        var file = try KeyFile(
+            TextFile(text: target.keys.current.sealed(sealed).text), from: "the token")
+        file.cell = target.cell
+        return (file, masters)
     }
 }

@@ -22,7 +22,7 @@ struct KeyCommand: ParsableCommand {
             """,
         subcommands: [
             KeyNew.self, KeyList.self, KeyRenew.self, KeyRevoke.self, KeyToken.self, KeyRotate.self,
-            KeyAuthority.self,
+            KeyCheck.self, KeyAuthority.self,
         ])
 }
 

@@ -75,12 +75,14 @@ struct KeyRotate: ParsableCommand {
         }
         let admin = try cell.admin("key rotate", needs: .cell)
         defer { admin.close() }
+        try admin.requireStorageKey(in: path)
+        let storage = target.keys.storage
         var steps = try cell.folder() == nil ? ["copy \(path) to every host that has it"] : []
         if finish {
             target.keys = KeyRing(keys[0])
             if !force { try requireKey(of: target, in: path, admin) }
             let stranded = try mounts(without: keys[0], admin)
-            try KeyFile([keys[0]], of: target.cell).write(to: path)
+            try KeyFile([keys[0]], storage: storage, of: target.cell).write(to: path)
             steps.append("store a backup of the file in a safe place")
             steps.append("remove the old CA certificate from browsers and Prometheus")
             if !stranded.isEmpty {
@@ -93,7 +95,7 @@ struct KeyRotate: ParsableCommand {
             steps += try admin.listedKeys().filter { !$0.isToken }.map {
                 "martlet key renew \($0.name), and copy that file to its clients"
             }
-            try KeyFile([.fresh()] + keys, of: target.cell).write(to: path)
+            try KeyFile([.fresh()] + keys, storage: storage, of: target.cell).write(to: path)
             steps.append("martlet key rotate --finish")
         }
         print(

@@ -155,7 +155,9 @@ struct ChunkServerServe: ParsableCommand {
         let identity = known ?? (haveMoved ? ServerID(rawValue: .random(in: 0 ... .max)) : nil)
         var disks = ServerDisks(paths, of: identity, in: target.cell, called: name) {
             path, isEmpty in
-            guard isEmpty else { return copies[path] }
+            guard isEmpty else {
+                return copies[path] ?? DiskFolder.refusal(toOpen: path, with: target.keys.storage)
+            }
             return server.mustExist
                 ? MartletError(.notFound, "\(path) is empty: is its disk mounted?")
                 : mounts.refusal(toFill: path)

@@ -1,16 +1,25 @@
 // Whose a disk's folder is, as its superblock says: asked before a server touches it.
 
 import Base
+import DiskIO
 import LogStore
 import MartletKit
 
 enum DiskFolder {
     /// Nil: it is new, or can't be read, which the loop of its server will find out.
     static func superblock(of path: String) -> Superblock? {
-        guard let bytes = try? LocalFile.read(path + "/superblock", bound: 1 << 20) else {
+        try? DiskEncryption.superblock(of: path)
+    }
+
+    /// Why a server with this key cannot decrypt the disk. Other faults are left to its loop.
+    static func refusal(toOpen path: String, with key: StorageKey?) -> MartletError? {
+        do throws(StorageError) {
+            try DiskEncryption.check(path, with: key)
             return nil
+        } catch {
+            if case .system = error { return nil }
+            return MartletError(.refusedAsUnsafe, error.description)
         }
-        return try? Superblock.newest(in: bytes)
     }
 
     /// Refuses the disk of another cell.

@@ -9,6 +9,7 @@ import MartletAdmin
 import MartletKit
 import Master
 import Node
+import Transport
 import Wire
 
 struct MasterCommand: ParsableCommand {
@@ -76,6 +77,7 @@ struct MasterServe: ParsableCommand {
         let disk = server.dir + "/disk"
         let (keys, cell) = try server.prepare(mark: "disk/superblock")
         try DiskFolder.check(disk, isOf: .master(id), in: cell)
+        if let refusal = DiskFolder.refusal(toOpen: disk, with: keys.storage) { throw refusal }
         let logger = Logger(label: "master-\(id)")
         noteDoubts(own, logger)
         let owner = owner.split(separator: ":", omittingEmptySubsequences: false).map { UInt32($0) }

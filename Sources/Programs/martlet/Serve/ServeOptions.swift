@@ -128,7 +128,7 @@ struct ServeOptions: ParsableArguments {
             throw MartletError(
                 .denied, "\(path) is a client key; servers need the cell key")
         }
-        let keys = KeyRing(file.keys)
+        let keys = file.ring
         KeyFile.follow(path, keys, of: cell, isServer: true)
         return (keys, cell)
     }
@@ -146,11 +146,13 @@ struct ServeOptions: ParsableArguments {
         position: Int = 0, told: String? = nil
     ) -> ServerConfiguration {
         let socket = socket.map { position == 0 ? $0 : "\($0)-\(position + 1)" }
-        return ServerConfiguration(
+        var configuration = ServerConfiguration(
             folder: disk, capacity: capacity.flatMap { Amounts.bytes($0) }.map { UInt64($0) },
             identity: identity, keys: keys, network: Self.address(listen, ofDisk: position),
             told: told.map { Self.address($0, ofDisk: position) } ?? "", socket: socket ?? "",
             masters: masters)
+        configuration.keyPath = CellOptions.keyPath(key)
+        return configuration
     }
 
     /// Each further disk of a server has the next port.

@@ -82,7 +82,14 @@ package final class AsyncReader {
                 continue
             }
             disk.stalls.withLock { $0.ended(at: now) }
-            let start = memory + event.tag * Self.bufferSize + read.wanted.lowerBound
+            let buffer = memory + event.tag * Self.bufferSize
+            if let cipher = disk.cache.cipher, case .read(_, let file, let offset, _) = read.effect
+            {
+                cipher.decrypt(
+                    .init(start: buffer, count: Int(event.result)),
+                    at: offset - read.wanted.lowerBound, of: file)
+            }
+            let start = buffer + read.wanted.lowerBound
             let bytes = Array(UnsafeRawBufferPointer(start: start, count: read.wanted.count))
             completion(read.effect.operation, .bytes(bytes[...]))
         }

@@ -4,6 +4,7 @@
 //   FOLDER/superblock
 //   FOLDER/checkpoint-0   FOLDER/checkpoint-1
 //   FOLDER/segments/00000001 …
+//   FOLDER/plain/…        only during the encryption of an existing disk
 //
 // Invariant: two processes never have one folder open.
 
@@ -164,13 +165,13 @@ struct DiskDirectory {
             && (open.st_dev, open.st_ino) != (named.st_dev, named.st_ino)
     }
 
-    private static func failed(_ call: String, _ path: String) -> StorageError {
+    static func failed(_ call: String, _ path: String) -> StorageError {
         .system(call: call, path: path, errno: errno)
     }
-    private static func makeFolder(_ path: String) throws(StorageError) {
+    static func makeFolder(_ path: String) throws(StorageError) {
         guard mkdir(path, 0o700) == 0 || errno == EEXIST else { throw failed("mkdir", path) }
     }
-    private static func syncFolder(_ path: String) throws(StorageError) {
+    static func syncFolder(_ path: String) throws(StorageError) {
         try OwnedDescriptor(path, O_RDONLY | O_DIRECTORY).sync(path)
     }
     private static func lock(_ path: String, _ flags: Int32) throws(StorageError) -> OwnedDescriptor

@@ -59,14 +59,15 @@ final class FileCache: Sendable {
     private static let all = Locked<[FileCache]>([])
 
     private let folder: DiskDirectory
+    let cipher: PageCipher?
     private let limit: Int
     private let state = Locked(State())
     /// Serializes `open(2)` with `forget`, so that an unlinked file never enters the cache.
     private let opening = Locked(())
 
     /// Keeps at most `limit` idle files open. The cache counts against the process until `close`.
-    init(_ folder: DiskDirectory, limit: Int) {
-        self.folder = folder
+    init(_ folder: DiskDirectory, _ cipher: PageCipher?, limit: Int) {
+        (self.folder, self.cipher) = (folder, cipher)
         self.limit = limit
         Self.redistribute { $0.append(self) }
     }
@@ -134,7 +135,9 @@ final class FileCache: Sendable {
             if let file = state.withLock({ $0.pin(name) }) { return file }
             var access = DiskAccess.cached
             if case .segment = name { access = folder.access }
-            let file = try PosixFile(folder.path(of: name), access, create: create)
+            let file = try PosixFile(
+                folder.path(of: name), access, create: create,
+                encryption: name == .superblock ? nil : cipher.map { ($0, name) })
             state.withLock { state in
                 state.entries[name] = Entry(file: file)
                 _ = state.pin(name)

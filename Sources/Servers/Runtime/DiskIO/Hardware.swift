@@ -38,6 +38,27 @@ package enum Hardware {
             return rotates(path + "/..", sysfs, depth: depth + 1)
         }
         guard number(in: path + "/queue/rotational") == 1 else { return false }
+        let below = devices(below: path, sysfs)
+        guard !below.isEmpty else { return !isVirtual(path) }
+        return below.contains { rotates($0, sysfs, depth: depth + 1) }
+    }
+
+    /// Whether two block devices are the same, or lie on a common disk.
+    package static func overlap(_ one: UInt64, _ other: UInt64, sysfs: String = "/sys") -> Bool {
+        let disks = [one, other].map { Self.disks(entry(ofDevice: $0, sysfs), sysfs, depth: 0) }
+        return one == other || !disks[0].isDisjoint(with: disks[1])
+    }
+
+    private static func disks(_ entry: String, _ sysfs: String, depth: Int) -> Set<String> {
+        guard depth < stackLimit, let resolved = realpath(entry, nil) else { return [] }
+        defer { free(resolved) }
+        let path = String(cString: resolved)
+        let isPartition = number(in: path + "/partition") != nil
+        let below = isPartition ? [path + "/.."] : devices(below: path, sysfs)
+        return below.isEmpty ? [path] : Set(below.flatMap { disks($0, sysfs, depth: depth + 1) })
+    }
+
+    private static func devices(below path: String, _ sysfs: String) -> [String] {
         let names: [String] = (try? DiskDirectory.names(in: path + "/slaves")) ?? []
         var below: [String] = names.filter { !$0.hasPrefix(".") }.map { "\(path)/slaves/\($0)" }
         var status = stat()
@@ -46,8 +67,7 @@ package enum Hardware {
             let isDevice = status.st_mode & S_IFMT == S_IFBLK
             below = [Self.entry(ofDevice: UInt64(isDevice ? status.st_rdev : status.st_dev), sysfs)]
         }
-        guard !below.isEmpty else { return !isVirtual(path) }
-        return below.contains { rotates($0, sysfs, depth: depth + 1) }
+        return below
     }
 
     private static func isVirtual(_ disk: String) -> Bool {

@@ -13,6 +13,8 @@
 //  3. Each operation is answered once.
 //  4. The error of a sync that only serves to evict a file is never lost: it stops the disk, or,
 //     for want of space, fails the file's next sync.
+//  5. Every superblock of an encrypted disk has its seal. The next start would otherwise take the
+//     other files for damaged ones.
 
 package import Base
 import Glibc
@@ -80,14 +82,18 @@ package final class PosixDisk: Sendable {
     /// Opens a folder, making it where it is not there. `capacity` bounds what may be used, in
     /// bytes. `completion` is called on the disk's threads, once for each operation.
     /// `openFiles` bounds the cache of open files, as does the descriptor limit of the process.
+    /// With a `key`, a new disk is encrypted; an existing one stays as it is.
     package init(
         folder path: String, capacity: UInt64? = nil, openFiles: Int = 1_024,
-        mayBeReadOnly: Bool = false, logger: Logger,
+        mayBeReadOnly: Bool = false, key: StorageKey? = nil, logger: Logger,
         clock: (@Sendable () -> Instant)? = nil, completion: @escaping Completion
     ) throws(StorageError) {
         folder = try DiskDirectory(path, mayBeReadOnly: mayBeReadOnly)
-        inventory = try folder.inventory(limit: capacity)
-        cache = FileCache(folder, limit: openFiles)
+        let encryption = try DiskEncryption.open(path, with: key)
+        var found = try folder.inventory(limit: capacity)
+        found.seal = encryption?.seal
+        inventory = found
+        cache = FileCache(folder, encryption?.cipher, limit: openFiles)
         let stalls = Monitor(StallDetector())
         let clock = clock ?? { @Sendable in BootClock.now() }
         self.stalls = stalls
@@ -123,6 +129,13 @@ package final class PosixDisk: Sendable {
 
     package var space: FileSystemSpace { folder.space }
 
+    /// Whether a file of the host lies on one of this disk's devices.
+    package func sharesDevice(with path: String) -> Bool {
+        var (own, other) = (stat(), stat())
+        return fstat(folder.directory.number, &own) == 0 && stat(path, &other) == 0
+            && Hardware.overlap(UInt64(own.st_dev), UInt64(other.st_dev))
+    }
+
     /// Why the disk must stop, if its directory was removed, moved or unmounted.
     package var disappearance: String? {
         guard folder.hasVanished else { return nil }
@@ -135,6 +148,10 @@ package final class PosixDisk: Sendable {
     package func perform(_ effect: DiskEffect) {
         stalls.withLock { $0.began(at: clock()) }
         if case .read = effect { return enqueue(read: effect) }
+        if case .write(_, .superblock, _, let pieces, _) = effect, inventory.seal != nil {
+            let written = try? Superblock.newest(in: Array(pieces.joined()))
+            precondition(written?.seal == inventory.seal, "a superblock lacks the seal of its disk")
+        }
         let file = effect.file
         changes.change { changes in
             precondition(!changes.isClosing, "a closed disk")

@@ -15,6 +15,8 @@ final class PosixFile: @unchecked Sendable {
     static let descriptors = 2
     private let path: String
     private let access: DiskAccess
+    /// Nil for a file that is stored as it is.
+    private let encryption: (cipher: PageCipher, file: DiskFile)?
     private var isDirect: Bool { access != .cached }
     private let plain: OwnedDescriptor
     /// Writes to it are durable when they return; opened when first needed.
@@ -26,8 +28,11 @@ final class PosixFile: @unchecked Sendable {
     var needsSync: Bool { isDirty || isNew }
 
     /// Opens a file; makes it where it is not there and `create` is true.
-    init(_ path: String, _ access: DiskAccess, create: Bool) throws(StorageError) {
-        self.path = path
+    init(
+        _ path: String, _ access: DiskAccess, create: Bool,
+        encryption: (cipher: PageCipher, file: DiskFile)? = nil
+    ) throws(StorageError) {
+        (self.path, self.encryption) = (path, encryption)
         self.access = access
         let flags = O_RDWR | (access == .cached ? 0 : directFlag)
         do throws(StorageError) {
@@ -91,6 +96,7 @@ final class PosixFile: @unchecked Sendable {
         return pool.withBuffer { buffer in
             let bytes = UnsafeMutableRawBufferPointer(rebasing: buffer[..<length])
             bytes.gather(pieces, from: start)
+            if let (cipher, file) = encryption { cipher.encrypt(bytes, at: offset, of: file) }
             return Self.write(UnsafeRawBufferPointer(bytes), to: descriptor, at: offset)
         }
     }
@@ -130,7 +136,8 @@ final class PosixFile: @unchecked Sendable {
     /// Reads up to `length` bytes; fewer at the end of the file. Direct I/O reads whole sectors or
     /// pages.
     func read(at offset: Int, length: Int, pool: StagingBuffers) -> DiskResult {
-        let aligned = access.align(offset..<offset + length)
+        let grain = encryption != nil && access == .cached ? .directBySector : access
+        let aligned = grain.align(offset..<offset + length)
         let (unit, first, wanted) = (access.unit, aligned.lowerBound, aligned.count)
         var failure: Int32 = 0
         let bytes: ArraySlice<UInt8>
@@ -170,6 +177,9 @@ final class PosixFile: @unchecked Sendable {
             done += count
             // A short count is the end of the file: the next read would not be aligned.
             if count == 0 || count % unit != 0 { break }
+        }
+        if let (cipher, file) = encryption {
+            cipher.decrypt(.init(rebasing: room.prefix(done)), at: offset, of: file)
         }
         return done
     }

@@ -10,6 +10,12 @@ package enum StorageError: Error, Hashable, Sendable, CustomStringConvertible {
     case inUse(path: String, process: Int32)
     /// The system refused a thread. The text gives the cause and the remedy.
     case noThread(String)
+    /// The disk is encrypted, and the key file has no storage key or another one.
+    case wrongKey(path: String, isMissing: Bool)
+    case unfinishedEncryption(path: String)
+    case notADisk(path: String)
+    /// The encryption needs this many free bytes.
+    case noRoomToEncrypt(path: String, bytes: Int)
 
     /// The errno of the failed call.
     var code: Int32 { if case .system(_, _, let number) = self { number } else { EWOULDBLOCK } }
@@ -22,6 +28,16 @@ package enum StorageError: Error, Hashable, Sendable, CustomStringConvertible {
         case .inUse(let path, let process):
             "\(path) is in use by process \(process)"
         case .noThread(let text): text
+        case .wrongKey(let path, let isMissing):
+            "\(path) is encrypted, but the key file has \(isMissing ? "no" : "another") storage "
+                + "key; the disk was not modified. Copy the key file from another server or from "
+                + "your safe"
+        case .unfinishedEncryption(let path):
+            "the encryption of \(path) was interrupted: repeat martlet encrypt disk \(path)"
+        case .notADisk(let path):
+            "\(path) is not a disk of a master or a chunk server: name its --dir or a --disk"
+        case .noRoomToEncrypt(let path, let bytes):
+            "the encryption of \(path) needs \(bytes) free bytes for a copy of its largest file"
         }
     }
 

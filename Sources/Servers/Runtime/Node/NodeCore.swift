@@ -49,6 +49,8 @@ package struct NodeSurroundings: Hashable, Sendable {
     package var refused: [OlderRelease] = []
     /// The faults of this master's host, and of the hosts of connected servers.
     package var hostFaults: [PeerIdentity: HostFault] = [:]
+    /// The last reports of this master, and of the servers that have been connected to it.
+    package var encryption: [PeerIdentity: EncryptionReport] = [:]
 
     /// Surroundings without keys or clients.
     package init(space: DiskSpace, connections: ConnectionCounts) {

@@ -112,6 +112,7 @@ package final class NodeLoop: LinkOwner, @unchecked Sendable {
     /// The connections that wait for metrics.
     private var measuring: Set<ConnectionID> = []
     private var hosts = HostWatch()
+    private let isBesideKey: Bool
     private var isUpgraded = false
     /// After a change, the core receives this at the start of the next turn.
     private var surroundings = NodeSurroundings(space: DiskSpace(), connections: ConnectionCounts())
@@ -136,7 +137,8 @@ package final class NodeLoop: LinkOwner, @unchecked Sendable {
         do throws(StorageError) {
             disk = try PosixDisk(
                 folder: configuration.folder, capacity: configuration.capacity,
-                mayBeReadOnly: configuration.identity.role == .chunkServer, logger: logger
+                mayBeReadOnly: configuration.identity.role == .chunkServer,
+                key: configuration.keys.storage, logger: logger
             ) { mailbox.add(.disk($0, $1)) }
         } catch {
             throw .storage(error)
@@ -179,6 +181,7 @@ package final class NodeLoop: LinkOwner, @unchecked Sendable {
         (unusedDisks, wallError) = (configuration.unusedDisks, configuration.wallError)
         admission = Admission(masters: configuration.masters.map(\.id))
         identity = configuration.identity
+        isBesideKey = configuration.keyPath.map(disk.sharesDevice) ?? false
         fileSystemSalt =
             configuration.host == nil
             ? 0 : UInt64(Checksum(of: Array(Machine.bootID.utf8)).value) << 32
@@ -428,16 +431,32 @@ extension NodeLoop {
             wall: wall, lacksInodes: disk.space.lacksInodes, unusedDisks: unusedDisks(),
             logHangs: core?.logHangs() ?? false)
         hosts.receive(report, from: identity, wall: wall)
+        let encryption = dialer.credentials.keys.storage.map {
+            EncryptionReport(
+                role: identity.role, node: identity.node, storageKey: $0.fingerprint,
+                isEncrypted: disk.inventory.seal != nil, isBesideKey: isBesideKey)
+        }
+        record(encryption, of: identity)
         let links =
             link.map { [$0] } ?? routes.values.compactMap { $0.links.first(where: \.isOpen) }
         for link in links where link.peer?.identity.role == .master {
+            if let encryption { _ = PeerRoute.give(encryption.frame(), to: link) }
             PeerRoute.give(report.frame(), to: link)?.flush()
         }
+    }
+
+    private func record(_ report: EncryptionReport?, of peer: PeerIdentity) {
+        // An assignment would copy the table, which the core shares.
+        guard surroundings.encryption[peer] != report else { return }
+        (surroundings.encryption[peer], hasNewSurroundings) = (report, true)
     }
 
     private func receiveHostReport(_ frame: Frame, on link: Link) {
         guard let peer = link.peer else { return }
         do throws(DecodeError) {
+            guard frame.kind == .hostReport else {
+                return record(try EncryptionReport(frame), of: peer.identity)
+            }
             hosts.receive(try HostReport(frame), from: peer.identity, wall: currentTime.wall)
             if peer.identity.role == .master, let master = Self.peer(peer.identity) {
                 add(.frame(from: master, frame))
@@ -681,7 +700,8 @@ extension NodeLoop {
             add(.frame(from: .client(connection), frame))
         case .node(let route, _) where frame.kind == .keyReport:
             receiveKeyReport(frame, from: route.peer, on: link)
-        case .node where frame.kind == .hostReport: receiveHostReport(frame, on: link)
+        case .node where frame.kind == .hostReport || frame.kind == .encryptionReport:
+            receiveHostReport(frame, on: link)
         case .node(let route, _):
             link.delayAcknowledgements()
             add(.frame(from: route.peer, frame))

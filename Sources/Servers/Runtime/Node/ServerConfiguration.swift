@@ -14,6 +14,8 @@ package struct ServerConfiguration: Sendable {
     /// The cell, role and node number.
     package var identity: PeerIdentity
     package var keys: KeyRing
+    /// The file from which the keys come.
+    package var keyPath: String?
     /// The `host:port` to listen on. Port 0 selects any port, and an empty string disables TCP.
     package var network: String
     /// The advertised `host:port`; empty: the listening address.

@@ -194,6 +194,7 @@ package struct CellEvent: Hashable, Listed {
         case snapshotUnlocked = 59
         /// The name is a key's name, a space, and an address from which it had not been used.
         case keyUsed = 60
+        case keyCopyChecked = 61
 
         /// The rule that introduced this kind.
         package var rule: Rule {

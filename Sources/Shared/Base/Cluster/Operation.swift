@@ -69,6 +69,8 @@ package enum Operation: Hashable, Coded {
     case acceptFiles([InodeID])
     /// Sets the medium of a disk. One that its server has detected never replaces an operator's.
     case setMedium(DiskID, Medium, isDetected: Bool)
+    /// Records that a copy of the storage key with this fingerprint has been verified.
+    case noteKeyCopy(UInt64)
 
     package func encode(into writer: inout ByteWriter) {
         switch self {
@@ -93,6 +95,7 @@ package enum Operation: Hashable, Coded {
         case .auditSet(let set): writer.put(tag: 25, set)
         case .doubtSet(let set, let number): writer.put(tag: 27, set, number)
         case .acceptFiles(let files): writer.put(tag: 28, files)
+        case .noteKeyCopy(let key): writer.put(tag: 29, key)
         case .setMedium(let disk, let medium, let isDetected):
             writer.put(tag: 26, disk, medium, isDetected)
         case .configure(let settings): writer.put(tag: 13, settings)
@@ -151,6 +154,7 @@ package enum Operation: Hashable, Coded {
         case 26: self = try .setMedium(reader.get(), reader.get(), isDetected: reader.get())
         case 27: self = try .doubtSet(reader.get(), intactThrough: reader.get())
         case 28: self = try .acceptFiles(reader.get(atMost: Verdicts.limit))
+        case 29: self = try .noteKeyCopy(reader.get())
         case let tag: throw .invalid(field: "operation", value: UInt64(tag))
         }
     }

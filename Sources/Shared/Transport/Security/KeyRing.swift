@@ -2,6 +2,7 @@
 // process the new cell key beside the old one, and then removes the old one. Two processes use the
 // newest key that both have.
 
+package import Base
 import Glibc
 import Platform
 import Synchronization
@@ -10,20 +11,30 @@ package import Wire
 /// The accepted keys, newest first. Safe from any thread.
 package final class KeyRing: Sendable {
     private let keys: Locked<[CellKey]>
+    private let storageKey: Locked<StorageKey?>
     private let changes = Atomic<UInt64>(0)
     private let fingerprintCache = Locked<(keys: [CellKey], values: [UInt64])>(([], []))
     /// Seconds since 1970, for certificates.
     let wall: @Sendable () -> Int
 
     /// `keys` must not be empty.
-    package init(_ keys: [CellKey], wall: @escaping @Sendable () -> Int = { time(nil) }) {
+    package init(
+        _ keys: [CellKey], storage: StorageKey? = nil,
+        wall: @escaping @Sendable () -> Int = { time(nil) }
+    ) {
         precondition(!keys.isEmpty, "a process without a key")
         self.keys = Locked(keys)
+        storageKey = Locked(storage)
         self.wall = wall
     }
     package convenience init(_ key: CellKey) { self.init([key]) }
 
     package var all: [CellKey] { keys.withLock { $0 } }
+    /// Only the cell key of a cell that encrypts its disks comes with one.
+    package var storage: StorageKey? {
+        get { storageKey.withLock { $0 } }
+        set { storageKey.withLock { $0 = newValue } }
+    }
     /// The newest key.
     package var current: CellKey { keys.withLock { $0[0] } }
     /// The fingerprints of all keys, newest first. Cached, as each costs a curve multiplication.

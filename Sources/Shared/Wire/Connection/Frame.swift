@@ -51,6 +51,7 @@ package enum FrameKind: UInt16, Hashable, Sendable, CaseIterable {
     /// A leader of protocol 8 sends it, and a chunk server ignores it. 89 is retired.
     case auditRequest = 88
     case logMark = 90
+    case encryptionReport = 91
     case archiveWrite = 92
     case archiveQuery = 93
     case archiveReply = 94

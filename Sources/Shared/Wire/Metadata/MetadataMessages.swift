@@ -31,7 +31,8 @@ package struct MetadataRequest: Message {
         case .query(.session(.report(let report))): report.writesBack != nil
         case .query(.read(.volume(.permissions))), .query(.read(.volume(.hiddenChunks))),
             .query(.read(.volume(.parents))), .query(.read(.volume(.verdicts))),
-            .query(.admin(.cell(.keyActivity))), .query(.admin(.cell(.keySecrets))):
+            .query(.admin(.cell(.keyActivity))), .query(.admin(.cell(.keySecrets))),
+            .query(.admin(.cell(.encryption))):
             true
         case .query: false
         }

@@ -36,6 +36,7 @@ package enum CellQuery: Hashable, Coded {
     case keyActivity([UInt64])
     /// The secrets of a live key, for an administrator who hands it out.
     case keySecrets(UInt64)
+    case encryption
 
     package func encode(into writer: inout ByteWriter) {
         switch self {
@@ -44,6 +45,7 @@ package enum CellQuery: Hashable, Coded {
         case .groups(let sets): writer.put(tag: 31, sets)
         case .keyActivity(let keys): writer.put(tag: 32, keys)
         case .keySecrets(let id): writer.put(tag: 33, id)
+        case .encryption: writer.write(34 as UInt8)
         case .diagnostics: writer.write(1 as UInt8)
         case .grayFaults: writer.write(20 as UInt8)
         case .clients(let last): writer.put(tag: 2, last)
@@ -84,6 +86,7 @@ package enum CellQuery: Hashable, Coded {
         case 31: self = try .groups(reader.get(atMost: GroupStatus.page))
         case 32: self = try .keyActivity(reader.get(atMost: ClientKey.bound))
         case 33: self = try .keySecrets(reader.get())
+        case 34: self = .encryption
         case let tag: throw .invalid(field: "cell query", value: UInt64(tag))
         }
     }
@@ -112,6 +115,7 @@ package enum CellReply: Hashable, Coded {
     case keyActivity([KeyActivity])
     /// One for each cell key of the leader.
     case keySecrets([IssuedSecret])
+    case encryption(EncryptionFacts)
 
     /// The maximum number of servers in one page of the status.
     package static let statusPage = 1_024
@@ -133,7 +137,7 @@ package enum CellReply: Hashable, Coded {
             return .diagnostics(diagnostics)
         // These name only servers, keys, volumes and the labels of clients.
         case .grayFaults, .status, .summary, .sets, .faults, .archive, .space, .keyUse, .hosts,
-            .master, .orphans, .storage, .groups, .keyActivity, .keySecrets:
+            .master, .orphans, .storage, .groups, .keyActivity, .keySecrets, .encryption:
             return self
         case .keys: return .keys([])
         }
@@ -168,6 +172,7 @@ package enum CellReply: Hashable, Coded {
         case .groups(let groups): writer.put(tag: 31, groups)
         case .keyActivity(let uses): writer.put(tag: 32, uses)
         case .keySecrets(let secrets): writer.put(tag: 33, secrets)
+        case .encryption(let facts): writer.put(tag: 34, facts)
         }
     }
 
@@ -192,6 +197,7 @@ package enum CellReply: Hashable, Coded {
         case 31: self = try .groups(reader.get())
         case 32: self = try .keyActivity(reader.get(atMost: ClientKey.bound))
         case 33: self = try .keySecrets(reader.get(atMost: Hello.mostKeys))
+        case 34: self = try .encryption(reader.get())
         case let tag: throw .invalid(field: "cell reply", value: UInt64(tag))
         }
     }

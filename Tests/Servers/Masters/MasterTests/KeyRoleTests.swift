@@ -24,6 +24,7 @@ private let operations: Table = [
         """
     ),
     ([], "emptyTrash setTrashHours adopt discard acceptLoss abandonSet auditSet doubtSet"),
+    ([], "noteKeyCopy"),
 ]
 private let volumeChanges: Table = [
     (everyone, "acquire release refreshed thaw overlay clone cloneContent undelete restoreDeleted"),
@@ -53,7 +54,7 @@ private let cellQueries: Table = [
         observers,
         """
         diagnostics grayFaults clients status losses summary sets faults archive space keyUse \
-        hosts storage groups
+        hosts storage groups encryption
         """
     ),
     ([.admin], "keys key keyActivity"), ([], "orphans"),

@@ -32,12 +32,12 @@ private final class Loop {
 
     init(
         in parent: String = "/tmp", _ shared: Shared = Shared(), medium: Medium = .ssd,
-        system: @escaping AIOContext.System = AIOContext.kernel
+        key: StorageKey? = nil, system: @escaping AIOContext.System = AIOContext.kernel
     ) throws {
         self.shared = shared
         folder = TestFolder(in: parent)
         disk = try PosixDisk(
-            folder: folder.path, logger: Logger(label: "test"),
+            folder: folder.path, key: key, logger: Logger(label: "test"),
             clock: { shared.now.withLock { $0 } },
             completion: { operation, result in shared.results.withLock { $0[operation] = result } })
         reader = AsyncReader(disk, system: system)
@@ -87,6 +87,17 @@ private final class Loop {
 
 @Suite(.enabled(if: Loop.isSupported, "needs AIO, and /tmp on ext4 or XFS"))
 struct AsyncReaderTests {
+    @Test("The loop decrypts what it reads, from any offset (S17)")
+    func encrypted() throws {
+        let loop = try Loop(key: StorageKey(fromCellKey: [1]))
+        _ = loop.wait(loop.start(0..<1))
+        for range in [0..<4_096, 700..<710, 3_000..<60_000, 8_191..<8_193] {
+            let operation = loop.start(range)
+            #expect(loop.wait(operation) == .bytes(Loop.content[range]))
+            #expect(loop.collected[operation] != nil)
+        }
+    }
+
     @Test("Reads of up to a block's record take no thread; larger and short ones do")
     func sizes() throws {
         let loop = try Loop()

@@ -44,9 +44,11 @@ final class TestDisk: Sendable {
     private let order = Mutex<[DiskOperation]>([])
     private let disk = Mutex<PosixDisk?>(nil)
 
-    init(_ folder: TestFolder, capacity: UInt64? = nil, openFiles: Int = 64) throws(StorageError) {
+    init(_ folder: TestFolder, capacity: UInt64? = nil, openFiles: Int = 64, key: StorageKey? = nil)
+        throws(StorageError)
+    {
         let opened = try PosixDisk(
-            folder: folder.path, capacity: capacity, openFiles: openFiles,
+            folder: folder.path, capacity: capacity, openFiles: openFiles, key: key,
             logger: Logger(label: "test")
         ) { [self] operation, result in
             order.withLock { $0.append(operation) }

@@ -104,10 +104,10 @@ struct FormatTests {
             return again.failure
         }
         var page = Array(run.disk.files[.superblock]![0..<4_092])
-        page[4] = 2
+        page[4] = 3
         #expect(
             failure { $0.replace(.superblock, 0, summed(page)) }
-                == .version("superblock", found: 2))
+                == .version("superblock", found: 3))
         var header = Array(run.disk.files[.segment(0)]![0..<4_092])
         header[4] = 7
         #expect(

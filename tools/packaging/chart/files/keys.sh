@@ -37,7 +37,8 @@ if ! load "${CELL_SECRET:?}" cell.key; then
         ! curl -sk --max-time 5 -o /dev/null "https://$master/ready" ||
             refuse_new_key "the master $master is running"
     done
-    martlet init --masters "$MARTLET_CELL" --key cell.key >/dev/null
+    # The Secret is the only copy of the key, so encrypted disks would be lost with it.
+    martlet init --masters "$MARTLET_CELL" --no-encryption --key cell.key >/dev/null
     store "$CELL_SECRET" cell.key
 fi
 attempts=0

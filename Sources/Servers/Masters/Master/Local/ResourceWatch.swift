@@ -30,7 +30,8 @@ struct ResourceWatch: Sendable {
 
     mutating func shareOfLog(in disk: DiskInventory) -> DiskInventory {
         diskLimit = disk.limit
-        return DiskInventory(files: disk.files, capacity: disk.capacity / 100 * Self.logPercent)
+        return DiskInventory(
+            files: disk.files, capacity: disk.capacity / 100 * Self.logPercent, seal: disk.seal)
     }
 
     mutating func update(_ facts: NodeSurroundings, _ log: inout SegmentLog) {

@@ -76,6 +76,7 @@ package struct CellReport {
             .keySecrets(local.resources.surroundings.keys.map { $0.issue(id, to: key) })
         case .keyActivity(let ids):
             .keyActivity(ids.compactMap { leader.keys.lastUse(of: $0, metadata) })
+        case .encryption: .encryption(encryption)
         case .diagnostics: .diagnostics(diagnostics)
         case .grayFaults: .grayFaults(grayFaults)
         case .hosts: .hosts(hosts)
@@ -209,6 +210,18 @@ package struct CellReport {
             blockingClients: leader.blockers.sessions,
             hasLostEntries: leader.rollback.hasLostEntries,
             busyPercent: local.resources.surroundings.busyPercent)
+    }
+
+    /// A removed server may have had another storage key.
+    private var encryption: EncryptionFacts {
+        let reports = local.resources.surroundings.encryption.values.filter { report in
+            report.role == .master
+                ? local.masters.members.contains { $0.id.rawValue == report.node }
+                : metadata.cluster.server(ServerID(rawValue: report.node)) != nil
+        }
+        return EncryptionFacts(
+            reports: reports.sorted { ($0.role.rawValue, $0.node) < ($1.role.rawValue, $1.node) },
+            copiedKey: metadata.settings.copiedKey ?? 0)
     }
 
     /// The disks of a process share a clock and a list of unused disks, so one stands for all.

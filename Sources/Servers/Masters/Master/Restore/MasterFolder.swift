@@ -115,11 +115,11 @@ package struct MasterFolder: Sendable {
     /// Creates the directory on this machine, and blocks until its checkpoint is durable.
     package static func make(
         at path: String, _ dump: MetadataDump, id: MasterID, masters: [MasterMember],
-        disk name: DiskID, segmentSize: Int?, logger: Logger
+        disk name: DiskID, segmentSize: Int?, key: StorageKey?, logger: Logger
     ) throws(NodeError) {
         let ended = Monitor<[(DiskOperation, DiskResult)]>([])
         do throws(StorageError) {
-            let disk = try PosixDisk(folder: path, logger: logger) { operation, result in
+            let disk = try PosixDisk(folder: path, key: key, logger: logger) { operation, result in
                 ended.change { waiting in
                     waiting.append((operation, result))
                     return 1

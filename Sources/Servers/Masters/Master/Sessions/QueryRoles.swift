@@ -19,7 +19,7 @@ extension CellQuery {
     fileprivate var roles: [ClientKey.Role] {
         switch self {
         case .diagnostics, .grayFaults, .clients, .status, .losses, .summary, .sets, .faults,
-            .archive, .space, .keyUse, .hosts, .master, .storage, .groups:
+            .archive, .space, .keyUse, .hosts, .master, .storage, .groups, .encryption:
             [.monitor, .admin]
         case .keys, .key, .keyActivity, .keySecrets: [.admin]
         case .orphans: []

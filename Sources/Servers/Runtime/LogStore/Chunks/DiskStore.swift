@@ -286,7 +286,7 @@ package struct DiskStore: Sendable {
         // The segments get only a part of the capacity, because two checkpoints need space too.
         let share = DiskInventory(
             files: inventory.files, capacity: inventory.capacity / 100 * Self.percent,
-            kind: inventory.kind, isReadOnly: inventory.isReadOnly)
+            kind: inventory.kind, isReadOnly: inventory.isReadOnly, seal: inventory.seal)
         limit = inventory.limit
         indexLimit = configuration.index.limit(for: inventory)
         reads.scheduler = ReadScheduler(inventory.kind)

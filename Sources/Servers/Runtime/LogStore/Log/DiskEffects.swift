@@ -10,6 +10,8 @@
 //  5. After a failed write, sync or create, no further change is performed (S4). ENOSPC is an
 //     exception (C20). A create then leaves no file. A write or sync leaves only the data that it
 //     was to make durable undefined. Later operations proceed.
+//
+// A caller writes whole pages of 4 KiB.
 
 package import Base
 
@@ -39,13 +41,16 @@ package struct DiskInventory: Hashable, Sendable {
     package var hostMemory: UInt64
     /// Nothing may be written, created, synced or removed (C31).
     package var isReadOnly: Bool
+    /// Set if the disk encrypts its files. A new superblock must record it (S17).
+    package var seal: DiskSeal?
 
     /// `limit` defaults to the capacity.
     package init(
         files: [DiskFileSize], capacity: UInt64, limit: UInt64? = nil,
-        kind: Medium = .ssd, hostMemory: UInt64 = 0, isReadOnly: Bool = false
+        kind: Medium = .ssd, hostMemory: UInt64 = 0, isReadOnly: Bool = false,
+        seal: DiskSeal? = nil
     ) {
-        self.isReadOnly = isReadOnly
+        (self.isReadOnly, self.seal) = (isReadOnly, seal)
         self.limit = limit ?? capacity
         self.kind = kind
         self.hostMemory = hostMemory

@@ -94,6 +94,8 @@ package struct SegmentLog: Sendable {
     let configuration: LogConfiguration
     /// Identity and incarnation; nil before `.identified`.
     package internal(set) var superblock: Superblock?
+    /// The seal under which the disk encrypts. The superblock records it.
+    var seal: DiskSeal?
     /// Every record up to this one survives a power loss.
     package internal(set) var durable = LogNumber.none
     /// The number that the next record gets.

@@ -62,8 +62,8 @@ extension SegmentLog {
         precondition(phase == .new, "a log starts once")
         (capacity, isReadOnly) = (inventory.capacity, inventory.isReadOnly)
         prewriting.isRotational = inventory.kind == .hdd
-        files = SegmentTable(inventory.files)
-        let size = Superblock.copies * Superblock.copySize
+        (files, seal) = (SegmentTable(inventory.files), inventory.seal)
+        let size = Superblock.fileSize
         if inventory.files.contains(where: { $0.file == .superblock }) {
             phase = .readingSuperblock
             return [.disk(.read(issue(.readSuperblock), .superblock, offset: 0, length: size))]
@@ -107,7 +107,7 @@ extension SegmentLog {
                 cell: configuration.cell, owner: configuration.owner, disk: configuration.disk,
                 incarnation: Incarnation(rawValue: 0), sequence: 0,
                 segmentSize: configuration.segmentSize(on: capacity))
-        block.owner = configuration.owner
+        (block.owner, block.seal) = (configuration.owner, seal)
         // `configuration.disk` is random at each startup, so it serves as a salt.
         block.incarnation = block.incarnation.next(salt: configuration.disk.rawValue)
         block.sequence += 1

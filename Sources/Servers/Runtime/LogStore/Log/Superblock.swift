@@ -19,9 +19,12 @@ package struct Superblock: Hashable, Sendable {
     /// The sequence of the *confirmed* checkpoint: no segment that it lists has been reused or
     /// removed. 0 if there is none. Earlier releases ignore this field and reset it to 0.
     var checkpoint: UInt64 = 0
+    /// Set if all other files of the disk are encrypted (S17).
+    package var seal: DiskSeal?
 
     static let magic: UInt32 = 0x4253_4C4D  // MLSB
-    static let version: UInt16 = 1
+    /// An encrypted disk has its own version, so that release 0.3.0 refuses it.
+    private static let version: (plain: UInt16, sealed: UInt16) = (1, 2)
     static let copySize = 4 << 10
     static let copies = 4
 
@@ -29,7 +32,7 @@ package struct Superblock: Hashable, Sendable {
     func encode() -> [UInt8] {
         var writer = ByteWriter(capacity: Self.copySize)
         writer.write(Self.magic)
-        writer.write(Self.version)
+        writer.write(seal == nil ? Self.version.plain : Self.version.sealed)
         switch owner {
         case .master: writer.write(1 as UInt16)
         case .server: writer.write(2 as UInt16)
@@ -45,10 +48,15 @@ package struct Superblock: Hashable, Sendable {
         writer.write(UInt64(segmentSize))
         writer.write(vote == disk ? .none : vote)
         writer.write(checkpoint)
+        seal?.encode(into: &writer)
         writer.appendZeros(Self.copySize - 4 - writer.count)
         writer.write(Checksum(of: writer.bytes).value)
         return writer.bytes
     }
+
+    /// The whole file.
+    package var file: [UInt8] { Array(repeatElement(encode(), count: Self.copies).joined()) }
+    package static let fileSize = copies * copySize
 
     /// Decodes one copy. Throws `checksum` if it is damaged, and `version` for another release's.
     init(decoding page: ArraySlice<UInt8>) throws(DecodeError) {
@@ -60,7 +68,9 @@ package struct Superblock: Hashable, Sendable {
         var reader = ByteReader(page)
         guard try reader.read() == Self.magic else { throw .checksum("superblock") }
         let version = try reader.read(UInt16.self)
-        guard version == Self.version else { throw .version("superblock", found: UInt64(version)) }
+        guard version == Self.version.plain || version == Self.version.sealed else {
+            throw .version("superblock", found: UInt64(version))
+        }
         let ownerKind = try reader.read(UInt16.self)
         cell = try reader.readCell()
         let name = try reader.read(UInt64.self)
@@ -81,6 +91,7 @@ package struct Superblock: Hashable, Sendable {
         let vote = try reader.read(DiskID.self)
         self.vote = vote == .none ? disk : vote
         checkpoint = try reader.read()
+        if version == Self.version.sealed { seal = try DiskSeal(from: &reader) }
     }
 
     init(
