@@ -124,9 +124,17 @@ package struct AdminClient: Sendable {
     package func key(_ id: UInt64, _ cancellation: Cancellation? = nil) throws(FileError)
         -> ClientKey?
     {
-        let found =
-            try knowsOnlyOwnKey ? keys(cancellation) : keys(.key(id), cancellation)
+        let asksLeader = !knowsOnlyOwnKey || metadata.masters.ownKey?.role == .gateway
+        let found = try asksLeader ? keys(.key(id), cancellation) : keys(cancellation)
         return found.first { $0.id == id }
+    }
+
+    /// The secrets of another live key, for those of the client's `own` that the leader knows.
+    package func secrets(of id: UInt64, for own: [CellKey]) throws(FileError) -> [CellKey] {
+        guard case .keySecrets(let secrets) = try query(.keySecrets(id)) else { throw .io }
+        let keys = secrets.flatMap { secret in own.compactMap { $0.open(secret, of: id) } }
+        guard !keys.isEmpty else { throw .accessDenied }
+        return keys
     }
 
     /// The last uses of keys. A cell records them once its upgrade is complete.

@@ -105,7 +105,7 @@ package struct MasterState: Sendable {
         case .postponeDeadlines(let jump): postponeDeadlines(by: jump)
         case .correctDate(let new): correctDate(to: min(max(new, .zero), .latest))
         case .listAbsentDisks(let disks): restore.listAbsent(disks)
-        case .record(let kind, let subject, let name): events.record(kind, subject, name)
+        case .record(let kind, let subject, let name): record(kind, subject, name)
         case .maintainVolumes(let isShort): maintainVolumes(allVolumes, isShortOfSpace: isShort)
         case .maintainScope(let scope, let isShort): maintainVolumes(scope, isShortOfSpace: isShort)
         case .freeLeases(let version): freeLeases(through: version)
@@ -127,6 +127,12 @@ package struct MasterState: Sendable {
             return tree.takeScheduledSnapshot(of: volume, identity: identity, context)
         }
         return .done
+    }
+
+    private mutating func record(_ kind: CellEvent.Kind, _ subject: UInt64, _ name: String) {
+        events.record(kind, subject, name)
+        // The verified copy of the key file has only the old key.
+        if kind == .rotationFinished { settings.copiedKey = nil }
     }
 
     @inline(__always) private mutating func apply(

@@ -164,7 +164,7 @@ package struct Admin: SetSource, Sendable {
         return hosts
     }
 
-    private func diagnostics() throws(MartletError) -> CellDiagnostics {
+    func diagnostics() throws(MartletError) -> CellDiagnostics {
         guard case .diagnostics(var diagnostics) = try reply(to: .diagnostics) else {
             throw MartletError(file: .io, "diagnostics")
         }

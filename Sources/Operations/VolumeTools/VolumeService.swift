@@ -236,13 +236,7 @@ package struct VolumeService: Sendable {
         let hour = VolumeSnapshot.name(of: .hourly, at: now).drop { $0 != "-" }
         let stem =
             "before-\(action)\(hour)\("\(10_000 + seconds / 60 * 100 + seconds % 60)".suffix(4))"
-        let used = Set(try snapshots(of: volume).map(\.name))
-        var (name, number) = (stem, 1)
-        while used.contains(name) {
-            number += 1
-            name = "\(stem)-\(number)"
-        }
-        return name
+        return VolumeSnapshot.name(stem, unlike: Set(try snapshots(of: volume).map(\.name)))
     }
 
     /// Takes an unlisted snapshot, which the end of the session removes.

@@ -109,6 +109,21 @@ struct RetentionLockTests {
         #expect(volume.names == ["manual"])
     }
 
+    @Test("A snapshot with the name of a scheduled one does not replace it")
+    func takenName() {
+        var volume = VolumeCell.upgraded()
+        let name = VolumeSnapshot.name(of: .hourly, at: volume.cell.now)
+        volume.snapshot(name)
+        volume.snapshot(name + "-2")
+        #expect(volume.schedule(hourly: 2, lock: hour) == .done)
+        volume.pass(0)
+        #expect(volume.lockedNames == [name + "-3"])
+        // A schedule that is set again has the snapshot of this period already.
+        #expect(volume.schedule(hourly: 0) == .done && volume.schedule(hourly: 2) == .done)
+        volume.pass(0)
+        #expect(volume.names == [name, name + "-2", name + "-3"])
+    }
+
     @Test("A schedule whose locks would fill the list of snapshots is refused")
     func limit() {
         var volume = VolumeCell.upgraded()

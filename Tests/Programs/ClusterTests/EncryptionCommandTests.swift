@@ -7,6 +7,7 @@ import Testing
         c=$MARTLET_CELL
         found() { grep -rla telltale $c/master-* $c/chunkserver-* | wc -l; }
         soon() { for _ in $(seq 300); do "$@" && return; sleep 0.3; done; "$@"; }
+        logged() { m events | grep "$1"; }
         coded() { m volume list /v --json | grep '"coded_bytes": [1-9]'; }
         store() {
             head -c 1500000 /dev/urandom | base64 | sed 's/^/telltale/' >$1
@@ -22,13 +23,16 @@ import Testing
                 Self.start + """
                     m volume create /v --code 2+1 --cold-after 10s --yes; store one
                     cp $c/cell.key old.key; m encrypt cell; cp $c/cell.key safe.key
-                    m down $c; test "$(found)" -gt 0
+                    m key check old.key 2>out || grep 'lacks the storage key' out; test -s out
+                    cp old.key again.key; m encrypt cell --offline --key again.key
+                    cmp again.key safe.key; m down $c; test "$(found)" -gt 0
                     for server in $c/master-*/ $c/chunkserver-*/; do m encrypt disk $server; done
                     m up $c; store two; soon m health | grep 'martlet key check'
                     { m master list; m chunkserver list; } >lists
                     test "$(grep -c 'yes, key on same device' lists)" = 4
-                    m key check safe.key; test "$(m health | grep -c 'key check')" = 0
-                    m key rotate; m key rotate --finish
+                    cat safe.key | m key check -; test "$(m health | grep -c 'key check')" = 0
+                    m key rotate; soon logged 'rotation started'; m key rotate --finish
+                    soon logged 'rotation finished'; m health | grep 'martlet key check'
                     test "$(head -1 $c/cell.key)" = "$(head -1 safe.key)"
                     tail -1 $c/cell.key >bare.key; soon coded
                     """)

@@ -78,12 +78,23 @@ import Testing
             try cell.expect("m snapshot remove /copy one --key ops.key", 9, "locked until")
             try cell.expect("m snapshot remove /home one", 9, "locked until")
             try cell.expect("m snapshot unlock /copy one --key ops.key", 7, "cell's key")
+            try cell.expect("m volume set /home --code 2+1 --yes --key ops.key", 7, "locked snap")
             try cell.expect("m snapshot lock /home one --for 91d --key ops.key", 7, "90 days")
             try cell.expect("m snapshot schedule /home --hourly 24 --lock 90d", 2, "shorten --lock")
             try cell.shell(
                 """
                 m snapshot unlock /copy one; m snapshot remove /copy one
                 m events | grep 'the lock of snapshot one of volume /copy was lifted'
+                m volume set /home --code 2+1 --yes
+                m volume create /home/new --code 2+1 --yes --key ops.key
+                m key rotate
+                for _ in $(seq 50); do m events | grep 'rotation started' && break; sleep 0.2; done
+                """)
+            try cell.expect("m key renew watch --key ops.key", 9, "key renew ops")
+            try cell.shell(
+                """
+                m key renew ops; m key new late --monitor --key ops.key
+                m key rotate --finish; sleep 2; m status --key late.key
                 """)
         }
     }

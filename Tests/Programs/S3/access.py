@@ -368,6 +368,30 @@ def upload_to_own_directory(stage):
 
 
 @quick
+def gateway_with_gateway_key(stage):
+    bucket, file = stage.bucket(volume=[]), stage.folder / "gateway.key"
+    martlet("key", "new", stage.folder.name, "--gateway", "--path", stage.root, "-o", file)
+    with stage.gateway("--key", file) as gateway:
+        owner = Client(gateway.port, stage.key)
+        for key in "a/own", "foreign":
+            owner("PUT", bucket / key, b"content").ok()
+        owner("PUT", "/owned", headers={"x-amz-object-ownership": "BucketOwnerEnforced"}).ok()
+        martlet("snapshot", "create", stage.root + bucket.path, "old")
+        equal(owner("GET", bucket / ".snapshots/old/foreign").ok().body, b"content")
+        # A key works at once, although the gateway has never heard of it.
+        name, key = stage.new_key(path=f"{stage.root}{bucket.path}/a")
+        tenant = Client(gateway.port, key)
+        equal(tenant.keys(bucket.path), ["a/own"])
+        refused(tenant("GET", bucket / "foreign"), *DENIED)
+        forged = Client(gateway.port, key._replace(secret_key="0" * 40))
+        refused(forged("GET", bucket / "a/own"), 403, "SignatureDoesNotMatch")
+        martlet("key", "revoke", name)
+        refused(tenant("GET", bucket / "a/own"), 403, UNKNOWN)
+        wider = Client(gateway.port, stage.new_key(path="/")[1])
+        refused(wider("GET", bucket / "foreign"), 403, UNKNOWN)
+
+
+@quick
 def gateway_with_client_key(stage):
     bucket, (name, key) = stage.bucket(), stage.new_key()
     file = stage.folder / name

@@ -28,7 +28,7 @@ keys:
   cellSecret: ""
   controllerSecret: ""
   nodeSecret: ""
-  # A client key for the S3 gateways, which then serve only that key. If empty, they hold the cell key.
+  # A key from `martlet key new --gateway`, or one access key. If empty, the gateways hold the cell key.
   s3Secret: ""
 
 storageClass:

@@ -9,7 +9,7 @@ package struct RequiredKey: Equatable, Sendable {
     package let roles: [ClientKey.Role]
 
     package static let anyKey = Self(roles: ClientKey.Role.allCases)
-    package static let files = Self(roles: [.files, .volumes, .backup, .admin])
+    package static let files = Self(roles: [.files, .volumes, .backup, .gateway, .admin])
     /// Lists volumes.
     package static let listing = Self(roles: [.volumes, .backup, .monitor, .admin])
     /// Takes, lists and holds snapshots.
@@ -39,6 +39,7 @@ extension ClientKey.Role {
         case .monitor: "--monitor"
         case .backup: "--backup"
         case .admin: "--admin"
+        case .gateway: "--gateway"
         }
     }
 
@@ -48,6 +49,7 @@ extension ClientKey.Role {
         case .volumes: "a client key, which gives access to files and volumes only"
         case .monitor: "a monitor's key, which reads only the state of the cell"
         case .backup: "a backup key, which changes no file and removes no snapshot"
+        case .gateway: "a gateway's key, which gives access to files and S3 keys only"
         case .admin: "an administrator's key"
         }
     }

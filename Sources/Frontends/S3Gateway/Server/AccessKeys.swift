@@ -1,5 +1,4 @@
-// The one place where requests are authenticated (G1). It needs no request to the cell, because the
-// secret of each access key follows from the gateway's own key.
+// The one place where requests are authenticated (G1).
 
 import Base
 import Platform
@@ -17,19 +16,26 @@ final class AccessKeys: Sendable {
     static let unknown = S3Error(
         .invalidAccessKey, "The access key is unknown to this gateway, revoked or expired.")
 
-    private let ring: KeyRing
+    private let secrets: KeySecrets
     private let cache = Locked(Cache())
 
-    init(_ ring: KeyRing) { self.ring = ring }
+    init(_ secrets: KeySecrets) { self.secrets = secrets }
+
+    /// Whether the signature can be checked only by a call that may block.
+    func needsLeader(for signature: Signature) -> Bool {
+        CellKey.clientID(ofS3AccessKey: signature.accessKey).map(secrets.wouldBlock) ?? false
+    }
 
     /// Returns the ID of the client key that has signed the request. That key may be revoked.
-    func authenticate(_ request: S3Request, _ signature: Signature) throws(S3Error) -> (
-        request: SignedRequest, keyID: UInt64
-    ) {
-        let keys = ring.all
-        guard let id = CellKey.clientID(ofS3AccessKey: signature.accessKey),
-            keys[0].client?.id ?? id == id
-        else { throw Self.unknown }
+    func authenticate(_ request: S3Request, _ signature: Signature, mayBlock: Bool) throws(S3Error)
+        -> (
+            request: SignedRequest, keyID: UInt64
+        )
+    {
+        let keys = secrets.ring.all
+        guard let id = CellKey.clientID(ofS3AccessKey: signature.accessKey) else {
+            throw Self.unknown
+        }
         let name = signature.accessKey + signature.scope
         let known = cache.withLock { cache in
             if cache.ring != keys || cache.signingKeys.count >= Self.cacheLimit {
@@ -42,8 +48,11 @@ final class AccessKeys: Sendable {
         }
         // During a key rotation, each access key has two secrets.
         var failure = Self.unknown
-        for key in keys {
-            let own = key.client != nil ? key : key.clientKey(.init(id: id, authority: []))
+        let candidates: [CellKey]
+        do { candidates = try secrets.keys(of: id, mayBlock: mayBlock) } catch {
+            throw S3Error(error)
+        }
+        for own in candidates {
             let signingKey = signature.signingKey(secret: own.s3Secret)
             do {
                 let signed = try signature.verify(request, key: signingKey)

@@ -1,4 +1,4 @@
-// What the head of a request, or the fields of its form, allow it to do. Nothing here blocks.
+// What the head of a request, or the fields of its form, allow it to do.
 
 import Base
 import Platform
@@ -17,6 +17,8 @@ enum Admission {
     case call(Call)
     /// The signature is in the body.
     case form(FormParser)
+    /// The signature can be checked only with a secret from the leader.
+    case deferred(S3Request)
     /// The response needs no request to the cell.
     case health(needsCell: Bool)
     case refused(S3Error)
@@ -39,12 +41,16 @@ enum Admission {
     }
 
     /// `keyID` is set once the signature is verified, even if the request is then refused.
-    init(_ request: S3Request, _ keys: AccessKeys, keyID: inout UInt64?) {
+    init(_ request: S3Request, _ keys: AccessKeys, mayBlock: Bool, keyID: inout UInt64?) {
         do throws(S3Error) {
             if let health = Self.health(of: request) {
                 self = health
             } else if let signature = try Signature(of: request, at: WallClock.now()) {
-                let (signed, id) = try keys.authenticate(request, signature)
+                if !mayBlock, keys.needsLeader(for: signature) {
+                    self = .deferred(request)
+                    return
+                }
+                let (signed, id) = try keys.authenticate(request, signature, mayBlock: mayBlock)
                 keyID = id
                 let operation = try S3Operation(signed)
                 let plan = try BodyPlan(signed, for: operation)
@@ -59,10 +65,11 @@ enum Admission {
         }
     }
 
-    /// The file of the form has begun.
+    /// The file of the form has begun. This may block.
     init(_ request: S3Request, _ form: FormParser, _ keys: AccessKeys, keyID: inout UInt64?) {
         do throws(S3Error) {
-            let (signed, id) = try keys.authenticate(request, try Signature(of: form))
+            let (signed, id) = try keys.authenticate(
+                request, try Signature(of: form), mayBlock: true)
             keyID = id
             let upload = try PostUpload(signed, form, at: WallClock.now())
             self = .call(

@@ -15,16 +15,18 @@ struct BucketRoot: Sendable {
     init(_ path: RemotePath, in fileSystem: FileSystem, names: NameCache) throws(MartletError) {
         var scope = BucketScope.all(root: path.names)
         if let key = fileSystem.ownKey {
-            guard key.owner != nil else {
+            guard key.owner != nil || key.role == .gateway else {
                 throw MartletError(
                     .denied,
-                    "the client key is not an access key; create one with `martlet key new NAME "
-                        + "--s3 USER:GROUP`")
+                    "the client key is not an access key; give the gateway a key from "
+                        + "`martlet key new NAME --gateway --path ROOT`")
             }
             let own = try RemotePath(key.path).names
             if path.names.starts(with: own) {
                 scope = .all(root: Array(path.names[own.count...]))
-            } else if !path.names.isEmpty, own.dropLast() == path.names[...], let name = own.last {
+            } else if key.role != .gateway, !path.names.isEmpty, own.dropLast() == path.names[...],
+                let name = own.last
+            {
                 scope = .single(name: name)
             }
         }
@@ -36,7 +38,8 @@ struct BucketRoot: Sendable {
         }
         guard trail.count > root.count, trail[root.count].kind == .directory else {
             let remedy = fileSystem.ownKey.map {
-                "the key's directory \($0.path.printable) must be a bucket or contain the root"
+                "the key's directory \($0.path.printable) must "
+                    + ($0.role == .gateway ? "" : "be a bucket or ") + "contain the root"
             }
             throw MartletError(
                 .notFound,
@@ -61,7 +64,7 @@ struct BucketRoot: Sendable {
 
     /// Where this key finds its buckets.
     func scope(of key: ClientKey) throws -> BucketScope {
-        guard store.fileSystem.ownKey == nil, case .all(let root) = store.scope else {
+        guard store.fileSystem.servesOtherKeys, case .all(let root) = store.scope else {
             return store.scope
         }
         let trail = try trail(to: root)
@@ -87,7 +90,8 @@ struct BucketRoot: Sendable {
             for depth in 0..<S3Limits.key / 2 where current != .root {
                 let parent = try store.fileSystem.lookup(current, Array("..".utf8)).inode
                 if parent == root { return (current, depth) }
-                current = parent
+                // The directory of the gateway's key is its own parent.
+                if exchange(&current, with: parent) == parent { break }
             }
             return nil
         } catch FileError.stale, FileError.notFound {

@@ -81,7 +81,8 @@ final class Exchange: @unchecked Sendable {
     init(_ parsed: Result<S3Request, S3Error>, in gateway: Gateway) {
         (self.gateway, id, request) = (gateway, gateway.nextRequestID(), try? parsed.get())
         switch parsed {
-        case .success(let request): admission = Admission(request, gateway.keys, keyID: &keyID)
+        case .success(let request):
+            admission = Admission(request, gateway.keys, mayBlock: false, keyID: &keyID)
         case .failure(let error): admission = .refused(error)
         }
         if case .health = admission { isImmediate = true }
@@ -147,6 +148,9 @@ final class Exchange: @unchecked Sendable {
         switch admission {
         case .refused(let error): throw error
         case .form(let form): return try readFields(of: form)
+        case .deferred(let request):
+            admission = Admission(request, gateway.keys, mayBlock: true, keyID: &keyID)
+            return try followAdmission()
         case .health(let needsCell):
             if needsCell, let reason = gateway.unreadiness {
                 throw S3Error(.serviceUnavailable, "The gateway is not ready: \(reason).")

@@ -58,11 +58,12 @@ final class Gateway: Sendable {
     init(
         _ options: GatewayOptions, _ own: FileSystem, _ target: CellTarget, _ client: ClientOptions
     ) throws(MartletError) {
-        (keys, ring) = (AccessKeys(target.keys), target.keys)
+        let secrets = KeySecrets(target.keys, own)
+        (keys, ring) = (AccessKeys(secrets), target.keys)
         (domain, isPlain) = (options.domain?.lowercased(), options.allowsPlain)
         root = try BucketRoot(options.root, in: own, names: names)
         (isLenient, lifecycle) = (options.isLenient, Lifecycle(root, day: options.day))
-        sessions = SessionPool(target, client, root, names)
+        sessions = SessionPool(target, secrets, client, root, names)
         accessLog = try options.accessLog.map(AccessLog.init(path:))
         do throws(ThreadError) {
             workers = try WorkerPool()
@@ -120,7 +121,7 @@ package final class GatewayServer: Sendable {
         } catch {
             throw MartletError(.failed, "\(error)")
         }
-        NamedThread.detach("s3-reload") { Self.followFiles(options, gateway, target.keys) }
+        NamedThread.detach("s3-reload") { Self.followFiles(options, gateway) }
         NamedThread.detach("s3-upkeep") { [self] in keepUp() }
         NamedThread.detach("s3-sweep") { [self] in sweep() }
         NamedThread.detach("s3-lifecycle") { gateway.lifecycle.run() }
@@ -161,14 +162,11 @@ package final class GatewayServer: Sendable {
         }
     }
 
-    private static func followFiles(_ options: GatewayOptions, _ gateway: Gateway, _ ring: KeyRing)
-    {
-        var keys = ring.all
+    private static func followFiles(_ options: GatewayOptions, _ gateway: Gateway) {
         while true {
             BootClock.sleep(.seconds(1))
             options.certificate?.reload()
-            let current = ring.all
-            if exchange(&keys, with: current) != current { gateway.sessions.reloadKeys() }
+            gateway.sessions.reloadKeys()
         }
     }
 

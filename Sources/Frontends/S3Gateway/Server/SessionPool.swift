@@ -78,13 +78,18 @@ final class SessionPool: Sendable {
     private static let scopeLifetime = Interval.seconds(5)
 
     private let target: CellTarget
+    private let secrets: KeySecrets
     private let options: ClientOptions
     private let root: BucketRoot
     private let names: NameCache
     private let entries = Monitor<[UInt64: Entry]>([:])
     private let places = Locked<[UInt64: Place]>([:])
 
-    init(_ target: CellTarget, _ options: ClientOptions, _ root: BucketRoot, _ names: NameCache) {
+    init(
+        _ target: CellTarget, _ secrets: KeySecrets, _ options: ClientOptions, _ root: BucketRoot,
+        _ names: NameCache
+    ) {
+        self.secrets = secrets
         (self.target, self.options, self.root, self.names) = (target, options, root, names)
     }
 
@@ -92,7 +97,7 @@ final class SessionPool: Sendable {
 
     func lease(_ id: UInt64, needsSession: Bool = false) throws -> Lease {
         let own = root.store.fileSystem
-        if let lease = try ownLease(id, own.ownKey == nil ? .existing : .any) { return lease }
+        if let lease = try ownLease(id, own.servesOtherKeys ? .existing : .any) { return lease }
         let key = try Self.validKey(id, own)
         var store = try store(for: key, in: own)
         if store.scope.prefix != nil {
@@ -141,7 +146,7 @@ final class SessionPool: Sendable {
             fileSystem, as: Credentials(user: owner.user, group: owner.group), scope: place.scope,
             names: names, removals: place.removals)
         store.umask = owner.umask
-        if root.store.fileSystem.ownKey == nil { store.steward = root.store.fileSystem }
+        if root.store.fileSystem.servesOtherKeys { store.steward = root.store.fileSystem }
         return store
     }
 
@@ -201,14 +206,10 @@ final class SessionPool: Sendable {
     private static let busy = S3Error(
         .slowDown, "Only \(limit) access keys can read snapshots at the same time; try again.")
 
-    private func keys(of id: UInt64) -> [CellKey] {
-        target.keys.all.map { key in
-            key.client != nil ? key : key.clientKey(id)
-        }
-    }
-
     private func connect(_ id: UInt64) throws -> Session {
-        let ring = KeyRing(keys(of: id))
+        let keys = try secrets.keys(of: id)
+        guard !keys.isEmpty else { throw AccessKeys.unknown }
+        let ring = KeyRing(keys)
         let fileSystem = try Self.connect(
             CellTarget(cell: target.cell, keys: ring, masters: target.masters), options)
         guard let key = fileSystem.ownKey else {
@@ -241,10 +242,17 @@ final class SessionPool: Sendable {
         if case .ready(let session) = entry.status { session.fileSystem.close() }
     }
 
-    /// Passes a changed key file on to the sessions.
+    /// Passes a changed key file on to the sessions. It may wait for the leader.
     func reloadKeys() {
+        let wanted = secrets.ring.fingerprints
         for (id, entry) in entries.withLock({ $0 }) {
-            if case .ready(let session) = entry.status { session.ring.replace(with: keys(of: id)) }
+            guard case .ready(let session) = entry.status, session.ring.fingerprints != wanted
+            else { continue }
+            do throws(FileError) {
+                session.ring.replace(with: try secrets.keys(of: id))
+            } catch {
+                return gatewayLog.warning("cannot renew the secrets of the access keys: \(error)")
+            }
         }
     }
 

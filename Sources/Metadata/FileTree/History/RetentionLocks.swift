@@ -159,6 +159,14 @@ extension FileTree {
         snapshots.locks.extend(id, to: .seconds(Int64(volume.lockSeconds)), at: logTime)
     }
 
+    /// Whether the code of a volume applies to live data that a locked snapshot may share.
+    package func sharesLockedData(_ id: VolumeID) -> Bool {
+        guard !snapshots.locks.all.isEmpty, volumes.used(in: id).bytes > 0 else { return false }
+        return (volumes.enclosing(id) + volumes.covered(by: id)).contains {
+            snapshots.ids(of: $0).contains(where: snapshots.locks.contains)
+        }
+    }
+
     /// Ends the locks whose time is up. A mirror then applies its schedule.
     package mutating func advanceLocks(
         by elapsed: Interval, since mark: Timestamp, _ context: ChangeContext

@@ -26,7 +26,7 @@ extension FileTree {
         beginChange(context)
         defer { endChange() }
         do throws(Refusal) {
-            let name = VolumeSnapshot.name(of: kind, at: time)
+            let name = scheduledName(of: kind, in: id)
             try manage(.snapshot(id, name: name, kind, identity: identity), by: .none)
             for old in replaced { snapshots.hide(old) }
         } catch {
@@ -35,6 +35,17 @@ extension FileTree {
         volumes.update(id) { $0.dueTimes[kind] = kind.nextPeriod(after: time) }
         expire(kind, in: id)
         return .done
+    }
+
+    /// The name for the present period. It gets a number if any other snapshot has taken it, so
+    /// that no client can keep a scheduled snapshot from being taken.
+    private func scheduledName(of kind: VolumeSnapshot.Kind, in id: VolumeID) -> String {
+        let stem = VolumeSnapshot.name(of: kind, at: context.time)
+        guard context.rules.has(.safeDefaults) else { return stem }
+        let others = snapshots.all(of: id).filter {
+            $0.kind != kind || VolumeSnapshot.name(of: kind, at: $0.taken) != stem
+        }
+        return VolumeSnapshot.name(stem, unlike: Set(others.map(\.name)))
     }
 
     private mutating func expire(_ kind: VolumeSnapshot.Kind, in id: VolumeID) {

@@ -5,6 +5,20 @@
 package import Base
 package import FileTree
 
+extension MasterState {
+    /// Whether a key may learn the secret of another. A gateway gets no more rights than its own.
+    package func mayObtain(_ id: UInt64, with holder: ClientKey) -> Bool {
+        guard let key = keys.key(id) else { return false }
+        return switch holder.role {
+        case .admin: key.isIssuable
+        case .gateway:
+            key.role == .files && key.owner != nil
+                && tree.reaches(key.root, with: holder, by: .none)
+        case .files, .volumes, .monitor, .backup: false
+        }
+    }
+}
+
 extension FileTree {
     /// Replaces each file to which the key lacks the `wanted` access with inode 0, so that only
     /// that file of the batch fails.

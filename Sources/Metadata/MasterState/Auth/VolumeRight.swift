@@ -21,7 +21,7 @@ extension FileTree {
     private func isManaged(directory: InodeID, by key: ClientKey) -> Bool {
         guard !directory.isHistorical else { return false }
         return switch key.role {
-        case .files: false
+        case .files, .gateway: false
         case .volumes: directory != key.root && reaches(directory, with: key, by: .none)
         case .backup: reaches(directory, with: key, by: .none)
         case .monitor, .admin: true
@@ -51,9 +51,16 @@ extension FileTree {
 
     private func roles(for change: VolumeChange, by session: SessionID) -> [ClientKey.Role] {
         switch change {
+        // Snapshots of a scheduled kind get its lock, and make the real ones expire.
+        case .snapshot(_, _, let kind, _) where VolumeSnapshot.Kind.scheduled.contains(kind):
+            [.volumes, .admin]
         case .snapshot, .hold: [.volumes, .backup, .admin]
         case .removeSnapshot(let id) where snapshots[id]?.session == session:
             [.volumes, .backup, .admin]
+        // Another code can lower the redundancy of a snapshot.
+        case .setStorage(let id, let options)
+        where options.code != volumes[id]?.storage.code && sharesLockedData(id):
+            []
         // The first code raises the minimum protocol version of the whole cell.
         case .setStorage(_, let options) where options.ownCode != nil && !hasCodes: [.admin]
         case .create, .configure, .remove, .removeSnapshot, .schedule(_, _, nil), .reapplyGoal,

@@ -70,6 +70,11 @@ extension Admin {
         return EncryptionStatus(facts)
     }
 
+    /// Whether a server accepts both the old and the new cell key.
+    package func isRotating() throws(MartletError) -> Bool {
+        try diagnostics().rotation != KeyRotation()
+    }
+
     /// Keeps a key file without the cell's storage key from being passed on.
     package func requireStorageKey(in path: String) throws(MartletError) {
         try encryption()?.require(target.keys.storage, in: path)

@@ -27,7 +27,11 @@ struct EncryptCell: ParsableCommand {
             converts an existing one. All hosts that have the cell key must be upgraded first.
             """)
 
-    @Flag(help: "Do not ask the cell. This restores the key in a file from before the encryption.")
+    @Flag(
+        help: """
+            Do not ask the cell. This restores the storage key in a file that has the cell key \
+            from the time of the encryption.
+            """)
     var offline = false
     @OptionGroup var cell: CellOptions
 
@@ -42,8 +46,13 @@ struct EncryptCell: ParsableCommand {
     }
 
     mutating func run() throws {
-        let (path, target) = (try cell.address().keyPath, try cell.target())
-        let ring = target.keys
+        let path = try (offline ? CellOptions.keyPath(cell.key) : nil) ?? cell.address().keyPath
+        let file = try KeyFile(reading: path)
+        guard file.keyID == nil else {
+            throw MartletError(
+                .denied, "\(path) is a client key; this command needs the cell's key")
+        }
+        let ring = file.ring
         let key = ring.storage ?? StorageKey(fromCellKey: ring.current.bytes)
         guard ring.storage != nil || ring.all.count == 1 else {
             throw MartletError(
@@ -51,7 +60,12 @@ struct EncryptCell: ParsableCommand {
         }
         if !offline { try check(key, in: path) }
         if ring.storage == nil {
-            try KeyFile(ring.all, storage: key, of: target.cell).write(to: path)
+            try KeyFile(ring.all, storage: key, of: file.cell).write(to: path)
+        }
+        guard !offline else {
+            return print(
+                "\(path) has a storage key, which opens the disks only if the cell key was not "
+                    + "rotated since their encryption. Verify it with martlet key check")
         }
         print(
             """
@@ -130,30 +144,44 @@ struct KeyCheck: ParsableCommand {
             notice until one copy has passed.
             """)
 
-    @Argument(help: "The copy, as you would get it from your safe.")
+    @Argument(help: "The copy, as you would get it from your safe; - is the standard input.")
     var copy: String
     @OptionGroup var cell: CellOptions
 
     mutating func run() throws {
-        guard try KeyFile(reading: copy).keyID == nil else {
-            throw MartletError(.denied, "\(copy) is a client key, which cannot open a disk")
-        }
         guard !LocalFile.absolute(copy).hasPrefix("/etc/martlet/") else {
             throw MartletError(
                 .refusedAsUnsafe,
                 "\(copy) would be lost with this host: check a copy that you keep elsewhere")
         }
-        cell.key = cell.key ?? copy
-        let target = try cell.address().target(key: copy)
+        // The copy may be a pipe, which can be read only once.
+        let path = copy == "-" ? "/dev/stdin" : copy
+        let own = try? cell.address()
+        cell.key = path
+        let target = try (own ?? cell.address()).target(key: path)
+        guard target.keys.current.client == nil else {
+            throw MartletError(.denied, "\(copy) is a client key, which cannot open a disk")
+        }
+        // The servers may not have the storage key yet.
+        if let own, let storage = (try? KeyFile(reading: own.keyPath))?.storage,
+            storage != target.keys.storage
+        {
+            throw MartletError(
+                .refusedAsUnsafe, "\(copy) lacks the storage key of \(own.keyPath): copy it again")
+        }
         let options = ClientOptions(
             label: "martlet key check (\(userAtHost()))", deadline: cell.interval)
         let admin = Admin(try CellOptions.connect(to: target, options), of: target)
         defer { admin.close() }
         try admin.requireStorageKey(in: copy)
-        guard let storage = target.keys.storage,
-            try admin.encryption()?.storageKeys.isEmpty == false
-        else { return print("\(copy) opens the cell, which does not encrypt its disks") }
+        guard try !admin.isRotating() else {
+            throw MartletError(
+                .refusedAsUnsafe, "finish the key rotation, and check a copy of the final key file")
+        }
+        guard let storage = target.keys.storage else {
+            return print("\(copy) opens the cell, which does not encrypt its disks")
+        }
         try admin.perform(.noteKeyCopy(storage.fingerprint), copy)
-        print("\(copy) opens the cell and its encrypted disks")
+        print("\(copy) opens the cell, and has its storage key")
     }
 }

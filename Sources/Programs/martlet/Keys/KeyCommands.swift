@@ -43,18 +43,23 @@ extension Admin {
     func file(of key: ClientKey) throws(MartletError) -> KeyFile {
         guard let own = fileSystem.ownKey else { return target.file(ofKey: key.id) }
         guard own.id != key.id else { return KeyFile(target.keys.all, of: target.cell) }
-        guard case .keySecrets(let secrets) = try reply(to: .keySecrets(key.id), key.name),
-            case let keys = secrets.compactMap({ secret in
-                target.keys.all.lazy.compactMap { $0.open(secret, of: key.id) }.first
-            }), !keys.isEmpty
-        else { throw MartletError(file: .io, key.name) }
+        let keys = try request(key.name) { () throws(FileError) in
+            try fileSystem.admin.secrets(of: key.id, for: target.keys.all)
+        }
         return KeyFile(keys, of: target.cell)
     }
-    /// Explains why the masters would refuse to hand out a key.
+    /// Explains why an administrator cannot hand out a key.
     func checkIssue(of key: ClientKey) throws(MartletError) {
-        guard fileSystem.ownKey != nil, !key.isIssuable else { return }
+        guard let own = fileSystem.ownKey, own.role == .admin else { return }
+        guard key.isIssuable else {
+            throw MartletError(
+                .denied, "\(key.name): only the cell's key issues an administrator's key")
+        }
+        guard target.keys.all.count == 1, try isRotating() else { return }
         throw MartletError(
-            .denied, "\(key.name): only the cell's key issues an administrator's key")
+            .refusedAsUnsafe,
+            "the cell key is being rotated, and this key can issue only the old secrets: first run "
+                + "martlet key renew \(own.name) with the cell's key")
     }
     /// Client keys that `key renew --for` can revive, by name.
     fileprivate func expiredKeys() throws(MartletError) -> [ClientKey] {
@@ -164,7 +169,7 @@ struct KeyList: ParsableCommand {
             switch key.role {
             case .files: key.isReadOnly ? "read" : "all"
             case .volumes: "all+volumes"
-            case .monitor, .backup, .admin: "\(key.role)"
+            case .monitor, .backup, .admin, .gateway: "\(key.role)"
             }
         return [
             key.name, key.isToken ? "(join token)" : key.reachesFiles ? path : "-", access,

@@ -29,6 +29,8 @@ struct KeyNew: ParsableCommand {
     var backup = false
     @Flag(help: "Do the daily work, but nothing that destroys a locked snapshot or the cell.")
     var admin = false
+    @Flag(help: "Let an S3 gateway serve all access keys at and below --path.")
+    var gateway = false
     @Flag(help: "Grant read-only access.")
     var readOnly = false
     @Flag(help: "Do not map root on the client to nobody.")
@@ -59,6 +61,7 @@ struct KeyNew: ParsableCommand {
     private var roles: [ClientKey.Role] {
         let all: [(ClientKey.Role, Bool)] = [
             (.volumes, manageVolumes), (.monitor, monitor), (.backup, backup), (.admin, admin),
+            (.gateway, gateway),
         ]
         return all.filter { $1 }.map { $0.0 }
     }
@@ -66,7 +69,7 @@ struct KeyNew: ParsableCommand {
 
     private func validateRole() throws {
         var others = roles.dropFirst().map(\.option)
-        if readOnly, role == .volumes || role == .admin { others.append("--read-only") }
+        if readOnly, role != .files, !role.isReadOnly { others.append("--read-only") }
         if s3 != nil, role != .files, role != .volumes { others.append("--s3") }
         if path ?? "/" != "/", role.observesCell { others.append("--path") }
         if let other = others.first {
@@ -194,6 +197,7 @@ extension ClientKey {
         switch role {
         case .files: "grants \(isReadOnly ? "read-only " : "")access to \(path.shown)"
         case .volumes: "grants access to \(path.shown) and manages the volumes below it"
+        case .gateway: "lets a gateway serve the access keys at and below \(path.shown)"
         case .monitor: "reads the state of the cell, but no files"
         case .backup: "reads \(path.shown), and takes and sends the snapshots of its volumes"
         case .admin: "administers the cell and reaches all files, but removes no locked snapshot"

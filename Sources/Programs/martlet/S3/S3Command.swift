@@ -70,6 +70,7 @@ struct S3CredentialsCommand: ParsableCommand {
                 .notFound,
                 "\(name) has expired: extend it with `martlet key renew \(name) --for TIME`")
         }
+        try admin.checkIssue(of: key)
         let credentials = S3Credentials(of: key, in: try admin.file(of: key))
         guard json else { return print(credentials.export) }
         print(json: ["access_key": credentials.accessKey, "secret_key": credentials.secret])

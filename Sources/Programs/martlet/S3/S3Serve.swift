@@ -16,10 +16,11 @@ struct S3Serve: ParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "serve", abstract: "Serve the files below a directory through the S3 API.",
         discussion: """
-            Each subdirectory of --root is a bucket. With the cell key, the gateway serves all \
-            access keys (`martlet key new --s3`); with a client key, only that one. Gateways keep \
-            no state, so any number can serve the same root. The port speaks HTTPS, and also HTTP \
-            to this machine or in a cell without TLS. The default --deadline is 20.
+            Each subdirectory of --root is a bucket. With a key from `martlet key new --gateway` \
+            or the cell key, the gateway serves all access keys; with an access key, only that \
+            one. Gateways keep no state, so any number can serve the same root. The port speaks \
+            HTTPS, and also HTTP to this machine or in a cell without TLS. The default --deadline \
+            is 20.
             """)
     /// The default timeout of a request to the cell. Clients wait 60 s for a response.
     private static let deadline = Interval.seconds(20)

@@ -235,7 +235,9 @@ struct SnapshotSchedule: ParsableCommand {
         if lock != nil, status.volume.lockSeconds > 0, status.volume.mirror == nil,
             status.volume.schedule.mostSnapshots(lockedFor: 0) == 0
         {
-            Warnings.report("the schedule takes no snapshots, so nothing is locked; add --daily 14")
+            Warnings.report(
+                "the schedule takes no snapshots, so it locks only those that a mirror receives; "
+                    + "for any other volume, add --daily 14")
         }
         let snapshots = try service.snapshots(of: status).filter(\.isRemovable)
         for kind in VolumeSnapshot.Kind.scheduled

@@ -60,10 +60,11 @@ struct SnapshotUnlock: ParsableCommand {
                     "a lock can be lifted only on the host of a master: "
                         + masters.map(\.network).joined(separator: ", "))
             }
-            if snapshot.lockedUntil.take() != nil {
-                try service.perform(.unlockSnapshot(snapshot.id), "snapshot '\(snapshot.name)'")
+            guard snapshot.lockedUntil.take() != nil else {
+                return ("snapshot \(snapshot.name.shown) has no lock", snapshot)
             }
-            return ("snapshot \(snapshot.name.shown) is not locked", snapshot)
+            try service.perform(.unlockSnapshot(snapshot.id), "snapshot '\(snapshot.name)'")
+            return ("the lock of snapshot \(snapshot.name.shown) is lifted", snapshot)
         }
     }
 }

@@ -189,7 +189,13 @@ extension VolumeService {
         for (index, (_, change)) in changes.enumerated() {
             do throws(MartletError) {
                 try perform(change, volume.path.name)
-            } catch {
+            } catch var error {
+                if case .setStorage = change, storage.code != oldStorage.code,
+                    error.status == .denied
+                {
+                    error.message +=
+                        "; only the cell's key changes the code of data in locked snapshots"
+                }
                 guard index > 0 else { throw error }
                 let unset = changes[index...].map(\.name).joined(separator: ", ")
                 throw MartletError(.partlyDone, "all settings but \(unset) were set: \(error)")

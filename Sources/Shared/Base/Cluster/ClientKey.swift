@@ -14,13 +14,15 @@ package struct ClientKey: Hashable, Listed {
         case backup
         /// Does everything that cannot destroy a locked snapshot or the cell.
         case admin
+        /// Uses its tree as root, and gets the secrets of the S3 keys in it.
+        case gateway
 
         /// The rule that introduced the role.
         package var rule: Rule {
             switch self {
             case .files: .clientKeys
             case .volumes: .volumeKeys
-            case .monitor, .backup, .admin: .safeDefaults
+            case .monitor, .backup, .admin, .gateway: .safeDefaults
             }
         }
         /// Whether it may read the state of the whole cell.
@@ -98,6 +100,7 @@ package struct ClientKey: Hashable, Listed {
         case .files: owner == nil || !isToken
         case .volumes: !isToken && !isReadOnly
         case .backup: !isToken && owner == nil
+        case .gateway: !isToken && owner == nil && !isReadOnly
         case .monitor: !isToken && owner == nil && root == .root
         case .admin: !isToken && owner == nil && root == .root && !isReadOnly
         }
@@ -138,7 +141,7 @@ package struct ClientKey: Hashable, Listed {
     private struct Access {
         enum Root: UInt8, CaseIterable {
             case root, nobody
-            case volumes, monitor, backup, admin
+            case volumes, monitor, backup, admin, gateway
 
             var role: Role {
                 switch self {
@@ -147,6 +150,7 @@ package struct ClientKey: Hashable, Listed {
                 case .monitor: .monitor
                 case .backup: .backup
                 case .admin: .admin
+                case .gateway: .gateway
                 }
             }
         }

@@ -191,6 +191,16 @@ extension VolumeSnapshot.Kind {
 }
 
 extension VolumeSnapshot {
+    /// The first of `stem`, `stem-2`, `stem-3` and so on that is not used.
+    package static func name(_ stem: String, unlike used: Set<String>) -> String {
+        var (name, number) = (stem, 1)
+        while used.contains(name) {
+            number += 1
+            name = "\(stem)-\(number)"
+        }
+        return name
+    }
+
     /// `hourly-2026-03-01T14`, `daily-2026-03-01`, `weekly-2026-03-02` or `monthly-2026-03-01`.
     package static func name(of kind: Kind, at time: Timestamp) -> String {
         func two(_ value: Int64) -> String { value < 10 ? "0\(value)" : "\(value)" }

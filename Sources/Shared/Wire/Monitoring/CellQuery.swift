@@ -34,7 +34,7 @@ package enum CellQuery: Hashable, Coded {
     case groups([SetID])
     /// The last uses of those of the keys that have been used.
     case keyActivity([UInt64])
-    /// The secrets of a live key, for an administrator who hands it out.
+    /// The secrets of a live key, for an administrator who hands it out or a gateway.
     case keySecrets(UInt64)
     case encryption
 

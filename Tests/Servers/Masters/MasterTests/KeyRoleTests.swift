@@ -57,7 +57,7 @@ private let cellQueries: Table = [
         hosts storage groups encryption
         """
     ),
-    ([.admin], "keys key keyActivity"), ([], "orphans"),
+    ([.admin], "keys keyActivity"), ([.admin, .gateway], "key"), ([], "orphans"),
 ]
 
 private func encoded(_ value: some Coded) -> [UInt8] {
@@ -89,8 +89,8 @@ private func rows<Value: Coded>(_ table: Table, special: [(Value, [Role])] = [])
     return all
 }
 
-/// The volumes /volume and /other, and a session for a key of each role. Only the backup key and
-/// the key for files have /volume as their directory.
+/// The volumes /volume and /other, and a session for a key of each role. The keys for files,
+/// backups and gateways have /volume as their directory.
 private final class RoleCell {
     let cell: VolumeGroup
     let file: InodeID
@@ -103,7 +103,7 @@ private final class RoleCell {
         cell = try VolumeGroup(hasReceipts: true)
         file = try cell.create("secret", in: cell.directory).attributes.inode
         for role in everyone {
-            let root = role == .backup || role == .files ? cell.directory : .root
+            let root = [.files, .backup, .gateway].contains(role) ? cell.directory : .root
             let key = ClientKey(id: Self.id(role), name: "\(role)", root: root, role: role)
             try #require(cell.change(.operate(.allow(key))) == .done)
             let session: SessionID = try #require(with(role) { cell.group.openSession(key.id) })
@@ -192,6 +192,7 @@ struct KeyRoleTests {
             (.lockSnapshot(snapshot, seconds: limit + 1), []),
             (.setStorage(id, StorageOptions()), managers), (.setStorage(id, coded), [.admin]),
             (.snapshot(id, name: "s", .manual, identity: 1), takers),
+            (.snapshot(id, name: "s", .daily, identity: 1), managers),
             (.hold(snapshot, tag: "t", isHeld: true), takers),
             (.keepSnapshot(snapshot, name: "s", .init(.manual), identity: 1), [.admin]),
             (.configure(id, VolumeSettings()), managers),
@@ -311,6 +312,25 @@ struct KeyRoleTests {
         else { throw FileError.io }
         #expect(secrets.map { key(.admin).open($0, of: id) } == [nil, key(.backup)])
         #expect(!secrets.contains { $0.sealed == key(.backup).bytes })
+    }
+
+    @Test("A gateway learns only of the plain access keys within its directory")
+    func gateways() throws {
+        let roles = try RoleCell()
+        let (inside, owner) = (roles.cell.directory, ClientKey.Owner(user: 1, group: 1))
+        let keys = [
+            ClientKey(id: 1, name: "served", root: inside, owner: owner),
+            ClientKey(id: 2, name: "outside", owner: owner),
+            ClientKey(id: 3, name: "mount", root: inside),
+            ClientKey(id: 4, name: "manager", root: inside, role: .volumes, owner: owner),
+        ]
+        for key in keys {
+            try #require(roles.cell.change(.operate(.allow(key))) == .done)
+            let known = roles.ask(.admin(.cell(.key(key.id))), as: .gateway)
+            #expect(known == .cell(.keys(key.id == 1 ? [key] : [])))
+            let secrets = roles.ask(.admin(.cell(.keySecrets(key.id))), as: .gateway)
+            #expect((secrets == .outcome(.failed(.notPermitted))) == (key.id != 1))
+        }
     }
 
     @Test("The last use of a key survives its leader, and each new address is one event")

@@ -38,7 +38,8 @@ package struct CellReport {
         }
         guard key.reachesFiles else { return .cell(inner.withoutFileNames) }
         guard case .keys(let all) = inner else { return reply }
-        return .cell(.keys(all.map(\.withoutSecret)))
+        let visible = all.filter { key.role == .admin || metadata.mayObtain($0.id, with: key) }
+        return .cell(.keys(visible.map(\.withoutSecret)))
     }
 
     private func answer(_ query: AdminQuery, of key: UInt64, to peer: Peer) throws(FileError)
@@ -62,7 +63,8 @@ package struct CellReport {
         case .facts: return .facts(metadata.cellFacts)
         case .cell(.losses(let cursor)) where context.isOutdated(peer):
             return .cell(.losses(losses(after: cursor).withoutNewKinds))
-        case .cell(.keySecrets(let id)) where key == 0 || metadata.keys.key(id)?.isIssuable != true:
+        case .cell(.keySecrets(let id))
+        where metadata.keys.key(key).map({ metadata.mayObtain(id, with: $0) }) != true:
             throw .notPermitted
         case .cell(let query): return .cell(answer(query, of: key))
         // `MasterCore` answers these itself.

@@ -28,7 +28,11 @@ struct KeyWatch: Sendable {
         _ request: ClientRequest, _ local: LocalMaster, _ context: inout MasterContext
     ) {
         var key = request.address.key
-        if key == 0, case .query(.admin(.cell(.key(let id)))) = request.message.body { key = id }
+        if case .query(.admin(.cell(.key(let id)))) = request.message.body,
+            context.metadata.keys.key(key).map({ context.metadata.mayObtain(id, with: $0) }) ?? true
+        {
+            key = id
+        }
         guard key != 0, case .client(let connection) = request.address.peer else { return }
         if context.now >= nextRound {
             (examined, nextRound) = ([], context.now + Self.precision.own)

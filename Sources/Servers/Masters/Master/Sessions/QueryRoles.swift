@@ -21,7 +21,9 @@ extension CellQuery {
         case .diagnostics, .grayFaults, .clients, .status, .losses, .summary, .sets, .faults,
             .archive, .space, .keyUse, .hosts, .master, .storage, .groups, .encryption:
             [.monitor, .admin]
-        case .keys, .key, .keyActivity, .keySecrets: [.admin]
+        case .keys, .keyActivity: [.admin]
+        // `CellReport` limits the replies to the keys that the holder may obtain.
+        case .key, .keySecrets: [.admin, .gateway]
         case .orphans: []
         }
     }
