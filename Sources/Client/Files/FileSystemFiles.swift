@@ -88,7 +88,8 @@ extension FileSystem {
     {
         let options = file.options
         if shown.flags.forbids(options) { throw .notPermitted }
-        if let key = ownKey, !key.rights(on: shown).contains(options.rights) {
+        if let key = ownKey, try !rights(of: key, on: shown, cancellation).contains(options.rights)
+        {
             throw key.isReadOnly && options.write ? .readOnly : .accessDenied
         }
         if revalidator.mustConfirmBlocks { revalidator.confirm(file, deadline(cancellation)) }

@@ -364,6 +364,14 @@ extension FileSystem {
         }
     }
 
+    func rights(of key: ClientKey, on object: Attributes, _ cancellation: Cancellation?)
+        throws(FileError) -> Rights
+    {
+        try key.rights(on: object) { () throws(FileError) in
+            try accessList(of: object, cancellation)
+        }
+    }
+
     /// The `security.capability` attribute, or nil. The kernel requests it before each write, so
     /// its absence is cached for an open file until the file changes.
     package func capability(

@@ -138,12 +138,12 @@ final class DelegationCache: Sendable {
         _ change: Change, _ deadline: Deadline, _ isRecoverable: Bool, hasPass: Bool
     ) throws(FileError) -> (Local<Outcome>, LeaseNeed?) {
         let (date, start) = (masters.writeTime(), BootClock.now())
-        let isSquashed = masters.ownKey?.squashesRoot ?? false
+        let key = masters.ownKey
         return try state.wait(deadline) { state -> (Local<Outcome>, LeaseNeed?)? in
             let now = BootClock.now()
             let time = date + (now - start)
             guard let session = state.session, !session.isDead,
-                let change = isSquashed ? state.core.withoutRoot(change) : change
+                let change = state.core.squashed(change, by: key)
             else { return (.masters, nil) }
             // Wait for the next renewal: the journal of an expired session would be lost.
             guard session.hasLease(at: now) else { return nil }

@@ -16,11 +16,14 @@ package struct Command: Hashable, Sendable {
     package var action: Action
     /// The number of the client's key; 0 for the cell key.
     package var keyID: UInt64
+    /// The leader has checked the key's rights itself, because the file is open (S19).
+    package var isVouched: Bool
 
-    package init(time: Timestamp, action: Action, keyID: UInt64 = 0) {
+    package init(time: Timestamp, action: Action, keyID: UInt64 = 0, isVouched: Bool = false) {
         self.time = time
         self.action = action
         self.keyID = keyID
+        self.isVouched = isVouched
     }
 
     /// The kinds of command. Each comment ends with the possible outcomes.

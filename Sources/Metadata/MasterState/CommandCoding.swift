@@ -9,6 +9,8 @@ private let version: UInt8 = 1
 
 /// What stands before the tag of a command that a client with a key of its own sent.
 private let restrictedTag: UInt8 = 18
+/// The same for a change for which the leader vouches.
+private let vouchedTag: UInt8 = 51
 
 /// Bounds of the format; the rules' own bounds are in `Change.fault` and apply.
 private enum Bound {
@@ -22,7 +24,7 @@ extension Command {
         writer.write(version)
         writer.write(time)
         if keyID != 0 {
-            writer.write(restrictedTag)
+            writer.write(isVouched ? vouchedTag : restrictedTag)
             writer.write(keyID)
         }
         switch action {
@@ -93,11 +95,11 @@ extension Command {
         guard found == version else { throw .version("command", found: UInt64(found)) }
         time = try reader.readTimestamp()
         var tag = try reader.read(UInt8.self)
-        keyID = 0
-        if tag == restrictedTag {
+        (keyID, isVouched) = (0, tag == vouchedTag)
+        if tag == restrictedTag || isVouched {
             keyID = try reader.read()
             tag = try reader.read()
-            guard keyID != 0, tag == 1 || tag == 2 else {
+            guard keyID != 0, tag == 1 || tag == 2 && !isVouched else {
                 throw .invalid(field: "command of a client", value: UInt64(tag))
             }
         }

@@ -70,7 +70,7 @@ package struct MasterState: Sendable {
         }
         switch command.action {
         case .client(let session, let number, let firstIncomplete, let change):
-            return apply(change, of: session, with: command.keyID, number, firstIncomplete)
+            return apply(change, of: session, in: command, number, firstIncomplete)
         case .openSession(let nonce, let label):
             return openSession(nonce, label, with: command.keyID)
         case .tick: tick(ending: sessions.expired(at: time))
@@ -136,15 +136,15 @@ package struct MasterState: Sendable {
     }
 
     @inline(__always) private mutating func apply(
-        _ change: Change, of session: SessionID, with key: UInt64, _ number: RequestNumber,
+        _ change: Change, of session: SessionID, in command: Command, _ number: RequestNumber,
         _ firstIncomplete: RequestNumber
     ) -> Outcome {
-        if sessions.contains(session), keys.keyID(of: session) != key {
+        if sessions.contains(session), keys.keyID(of: session) != command.keyID {
             return .failed(.accessDenied)
         }
         if change.isAudited { events.author = author(of: session) }
         guard case .volume(.bypass(let bypass)) = change else {
-            return applyOnce(session, number, firstIncomplete, change)
+            return applyOnce(session, number, firstIncomplete, change, isVouched: command.isVouched)
         }
         // The pins include the skipped layers that the bypass does not release, because the removal
         // of a snapshot may release them before the bypass is archived (A4).

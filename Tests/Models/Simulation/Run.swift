@@ -30,6 +30,8 @@ package enum ScenarioName: String, CaseIterable, Sendable {
     case files
     /// As `files` or `rights`, by clients with keys of their own.
     case keys
+    /// Clients with the key of one user skip their own checks, while root changes permissions.
+    case users
     /// The durability and consistency guarantees of the manual.
     case promises
     /// The round trips and the hazards of clients that share files.
@@ -151,6 +153,7 @@ package func simulate(
         case .stripes: StripesScenario(seed: seed, random: &random)
         case .losses: LossesScenario(seed: seed, random: &random)
         case .convergence: ConvergenceScenario(seed: seed, random: &random)
+        case .users: UsersScenario(random: &random)
         case .keys where seed % 4 == 0: RightsScenario(withKeys: true, random: &random)
         case .keys: FilesScenario(withKeys: true, random: &random)
         }

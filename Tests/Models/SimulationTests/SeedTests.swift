@@ -186,6 +186,16 @@ private func expectNoFailure(
             probes: ["synced", "many-reads", "changed-here", "stranger-synced", "revoked"])
     }
 
+    @Test("A user's key gets and changes nothing that the kernel would deny that user (S18)")
+    func users() async throws {
+        try await expectNoFailure(
+            "users", from: 0, count: 400, batch: 12,
+            probes: [
+                "refused", "journal-refused", "journal-accepted", "journaled", "recalled",
+                "snapshot-read", "permit-checked", "undeleted", "race",
+            ])
+    }
+
     @Test("The client keeps the manual's durability and consistency guarantees")
     func promises() async throws {
         try await expectNoFailure(

@@ -100,6 +100,55 @@ extension Cell {
         }
     }
 
+    @Test(
+        "A person's key does that person's work, and a host's root gets no more with it",
+        .enabled(if: geteuid() == 0))
+    func person() throws {
+        try Cell.with { cell in
+            try cell.script(
+                """
+                mkdir mnt/home; cd mnt/home
+                install -d -m 700 -o 1000 -g 1000 alice; install -d -m 700 -o 1001 bob
+                install -d -m 2770 -o 1001 -g 50 team; echo diary >bob/diary
+                echo plan >team/plan; chown 1001 team/plan; chmod 664 team/plan
+                echo note >team/note; chmod 600 team/note; setfacl -m u:1000:r team/note
+                """)
+            try cell.martlet("volume", "create", "/home")
+            try cell.martlet("snapshot", "create", "/home", "old")
+            let key = try cell.key("alice", "--user", "1000:1000,50")
+            try cell.mount(cell.folder + "/laptop", options: ["-o", "allow_other,key=\(key)"])
+            try cell.script(
+                """
+                as() { setpriv --reuid $1 --regid $1 --groups 50 "${@:2}"; }
+                m() { \(Cell.program) "$@" --cell \(cell.path) --key \(key); }
+                h=laptop/home
+                for user in 0 1000 1001; do
+                    denied "Permission denied" as $user cat $h/bob/diary
+                    denied "Permission denied" as $user cat $h/.snapshots/old/bob/diary
+                done
+                denied "Permission denied" as 1001 touch $h/team/forged
+                denied "not permitted" as 1001 chmod 666 $h/team/plan
+                denied "Permission denied" m cat /home/bob/diary
+                cp -r \(sources)/Sources/Shared .; as 1000 cp -a Shared $h/alice; sync $h
+                diff -r Shared mnt/home/alice/Shared
+                as 1000 sh -c "echo more >>$h/team/plan; umask 222; echo own >$h/team/own"
+                test "$(cat $h/team/note $h/team/plan $h/team/own | xargs)" = "note plan more own"
+                touch $h/alice/root; m put errors /home/alice/put; rm $h/team/own; sync $h
+                test "$(stat -c %u:%g mnt/home/alice/{root,put} | xargs)" = "1000:1000 1000:1000"
+                rm mnt/home/bob/diary; m deleted list /home >list
+                grep own list; test "$(grep -c diary list)" = 0
+                m deleted restore /home/team/own; test "$(cat mnt/home/team/own)" = own
+                m key list | grep 'all as 1000:1000,50'
+                """)
+            let new = ["key", "new", "x", "-o", cell.folder + "/new", "--user"]
+            try cell.expect(2, "user 0 or group 0", new + ["root"])
+            try cell.expect(2, "does not know the user", new + ["54321"])
+            try cell.expect(2, "neither a group", new + ["1000:1000,,2"])
+            try cell.expect(2, "cannot be combined", new + ["1000:1000", "--admin"])
+            try cell.expect(0, "", new + ["daemon"])
+        }
+    }
+
     @Test("Commands keep to a client's key, and say what is wrong with a key or a token")
     func commands() throws {
         try Cell.with(mounted: false) { cell in

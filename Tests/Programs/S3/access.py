@@ -375,7 +375,7 @@ def gateway_with_gateway_key(stage):
         owner = Client(gateway.port, stage.key)
         for key in "a/own", "foreign":
             owner("PUT", bucket / key, b"content").ok()
-        owner("PUT", "/owned", headers={"x-amz-object-ownership": "BucketOwnerEnforced"}).ok()
+        owner("PUT", "/ruled", headers={"x-amz-object-ownership": "BucketOwnerEnforced"}).ok()
         martlet("snapshot", "create", stage.root + bucket.path, "old")
         equal(owner("GET", bucket / ".snapshots/old/foreign").ok().body, b"content")
         # A key works at once, although the gateway has never heard of it.

@@ -28,8 +28,10 @@ extension Samples {
             keepsDeleted: flag())
         (removal.holders, removal.sparesKeys) = (list { $0.name() }, flag())
         let owner = ClientKey.Owner(user: number(), group: number(), umask: flag() ? 0o22 : 0o77)
+        let account = ClientKey.Account(user: number(), groups: [number(), number()])
         return [
             .publish(request), .remove(removal), .volume(.cloneContent(end, into: name())),
+            .operate(.allow(ClientKey(id: number(), name: "ann", owner: owner, account: account))),
             .operate(
                 .allow(ClientKey(id: number(), name: "app", squashesRoot: flag(), owner: owner))),
         ]

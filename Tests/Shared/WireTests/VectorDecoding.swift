@@ -84,7 +84,8 @@ struct VectorCoding {
             if let role = value as? ClientKey.Role { return leaves(role == .volumes) }
             let children = Mirror(reflecting: value).children.filter {
                 !(value is SetConfiguration && $0.label == "isLost")
-                    && !["isMediumFixed", "isDoubted", "hasLostBlocks"].contains($0.label)
+                    && !["isMediumFixed", "isDoubted", "hasLostBlocks", "isVouched"].contains(
+                        $0.label)
                     && !($0.label == "lockSeconds" && $0.value as? UInt32 == 0)
                     && !($0.value is ColdBarriers || $0.value as? StripeID == StripeID.none)
             }

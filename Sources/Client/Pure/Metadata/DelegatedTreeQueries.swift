@@ -181,6 +181,9 @@ extension DelegatedTree: KnownNames {
         if tree.home(of: inode) == nil { tree.forget(nameless: inode, of: session) }
     }
 
-    /// The change under root squash, or nil if the masters would refuse it.
-    package func withoutRoot(_ change: Change) -> Change? { try? tree.withoutRoot(change) }
+    /// The change as the masters execute it for the key, or nil if they would refuse it.
+    package func squashed(_ change: Change, by key: ClientKey?) -> Change? {
+        guard let key, key.squashesRoot else { return change }
+        return try? tree.squashed(change, by: key)
+    }
 }

@@ -20,7 +20,7 @@ package struct CallerContext: Sendable {
     /// Whether the caller may change the attributes of an object.
     package func owns(_ object: Attributes) -> Bool { credentials.owns(object) }
 
-    /// Whether the key turns root into nobody.
+    /// Whether the key turns root into another user.
     package var squashesRoot: Bool { fileSystem.ownKey?.squashesRoot == true }
 
     func require(_ wanted: Rights, on inode: InodeID) throws(FileError) {
@@ -106,6 +106,14 @@ package struct CallerContext: Sendable {
 }
 
 extension Credentials {
+    /// The user as whom a command acts: that of its key, or else that of this process.
+    package static func command(with key: ClientKey?) -> Credentials {
+        guard let account = key?.account else { return .process }
+        return Credentials(
+            user: account.user, group: account.group,
+            supplementaryGroups: Set(account.groups.dropFirst()))
+    }
+
     /// The user for whom the masters check a request.
     package var scope: UserScope {
         UserScope(user: user, groups: [group] + supplementaryGroups.sorted())

@@ -6,7 +6,8 @@ import Glibc
 /// A user and its groups. User 0 passes every check, as root does on a mount.
 ///
 /// The library checks permissions itself, as the kernel does for a mount. The servers enforce only
-/// the limits of the key, so credentials do not restrain a program that can read the key file.
+/// the limits of the key, so credentials do not restrain a program that can read the key file. With
+/// a key from `martlet key new --user`, pass the key's user.
 public struct Credentials: Hashable, Sendable {
     public let user: UInt32
     /// The primary group, which new files get.

@@ -85,10 +85,10 @@ final class CellObject: CopiedObject {
     }
 
     func stored(_ wanted: Owner) -> Owner {
-        func squashed(_ id: UInt32) -> UInt32 {
-            id == 0 && caller.squashesRoot ? ClientKey.nobody : id
-        }
-        return Owner(user: squashed(wanted.user), group: squashed(wanted.group))
+        guard let root = fileSystem.ownKey?.rootAccount else { return wanted }
+        return Owner(
+            user: wanted.user == 0 ? root.user : wanted.user,
+            group: wanted.group == 0 ? root.group : wanted.group)
     }
 
     func setOwner(_ wanted: Owner) -> Owner {

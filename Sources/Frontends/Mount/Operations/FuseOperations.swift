@@ -47,8 +47,8 @@ final class FuseOperations: Sendable {
     let contended: ContendedNames
     let removals: RemovalTracker
     let options: SystemOptions
-    /// The key maps this host's root user to nobody (SquashedRoot.swift).
-    let squashesRoot: Bool
+    /// The user to whom the key maps this host's root (SquashedRoot.swift).
+    let rootAccount: ClientKey.Account?
     var order: ReplyOrder { files.order }
 
     init(fileSystem: FileSystem, root: InodeID, options: SystemOptions) {
@@ -61,7 +61,7 @@ final class FuseOperations: Sendable {
         files = KernelFiles(fileSystem, pages)
         contended = ContendedNames(cache)
         removals = RemovalTracker(fileSystem)
-        squashesRoot = fileSystem.ownKey?.squashesRoot ?? false
+        rootAccount = fileSystem.ownKey?.rootAccount
     }
 
     func inode(_ number: fuse_ino_t) -> InodeID {
@@ -359,7 +359,7 @@ extension FuseOperations {
         strncmp(name, "system.", 7) == 0 && !isAccessList(name)
     }
     private func isPrivileged(_ request: FuseRequest) -> Bool {
-        request.caller.user == 0 && !squashesRoot
+        request.caller.user == 0 && rootAccount == nil
     }
 
     func getxattr(

@@ -9,11 +9,12 @@ import ClientSessions
 extension FuseOperations {
     /// The caller as the masters see it, for a request that is confined to `base`.
     func scope(of request: FuseRequest, below base: InodeID) -> UserScope {
-        func squashed(_ id: UInt32) -> UInt32 { id == 0 && squashesRoot ? ClientKey.nobody : id }
+        if let rootAccount, request.caller.user == 0 { return rootAccount.scope(below: base) }
         let others = readProcessField("Groups", in: "status", of: request.thread) ?? ""
         let groups = [request.caller.group] + others.split(separator: " ").compactMap { UInt32($0) }
         return UserScope(
-            base: base, user: squashed(request.caller.user), groups: groups.map(squashed))
+            base: base, user: request.caller.user,
+            groups: groups.map { $0 == 0 ? rootAccount?.group ?? 0 : $0 })
     }
 
     /// Does nothing for a live inode. Throws `accessDenied`.
@@ -23,7 +24,7 @@ extension FuseOperations {
     ) throws(FileError) {
         let inode = inode(number)
         guard inode.isInSnapshot else { return }
-        if request.caller.user != 0 || squashesRoot {
+        if request.caller.user != 0 || rootAccount != nil {
             try fileSystem.require(wanted, inSnapshot: inode, cancellation) {
                 scope(of: request, below: root)
             }

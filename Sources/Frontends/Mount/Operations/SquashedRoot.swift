@@ -1,6 +1,6 @@
-// Permission checks for a root user that the key maps to nobody. The kernel allows root everything,
-// and the servers refuse only what no other user could do either (S12). The mount therefore checks
-// root's access to the files of other users.
+// Permission checks for a root user that the key maps to another user. The kernel allows root
+// everything, and for most keys the servers refuse only what no other user could do either (S12).
+// The mount therefore checks root's access to the files of other users.
 
 import Base
 import CFuse
@@ -13,10 +13,10 @@ extension FuseOperations {
     private func foreign(
         _ number: fuse_ino_t, _ request: FuseRequest, _ cancellation: Cancellation
     ) throws(FileError) -> Attributes? {
-        guard squashesRoot, request.caller.user == 0 else { return nil }
+        guard let rootAccount, request.caller.user == 0 else { return nil }
         var found = directories.findNews(of: inode(number))
         if found == nil { found = try attributes(number, cancellation) }
-        return found?.user == ClientKey.nobody ? nil : found
+        return found?.user == rootAccount.user ? nil : found
     }
 
     /// Throws `accessDenied`.
@@ -25,11 +25,10 @@ extension FuseOperations {
         _ cancellation: Cancellation
     ) throws(FileError) {
         try require(wanted, inSnapshot: number, request, cancellation)
-        guard let found = try foreign(number, request, cancellation) else { return }
-        let (nobody, entries) = (
-            ClientKey.nobody, try fileSystem.accessList(of: found, cancellation)
-        )
-        guard found.allows(wanted, to: nobody, entries, isMember: { $0 == nobody }) else {
+        guard let found = try foreign(number, request, cancellation), let root = rootAccount
+        else { return }
+        let entries = try fileSystem.accessList(of: found, cancellation)
+        guard found.allows(wanted, to: root.user, entries, isMember: root.groups.contains) else {
             throw .accessDenied
         }
     }
@@ -46,12 +45,13 @@ extension FuseOperations {
         name: UnsafePointer<CChar>, in parent: fuse_ino_t, _ request: FuseRequest,
         _ cancellation: Cancellation
     ) throws(FileError) {
-        guard let directory = try foreign(parent, request, cancellation) else { return }
+        guard let directory = try foreign(parent, request, cancellation), let root = rootAccount
+        else { return }
         try require([.write, .search], on: parent, request, cancellation)
-        guard directory.isSticky(for: ClientKey.nobody),
+        guard directory.isSticky(for: root.user),
             let old = try? fileSystem.lookup(directory.inode, self.name(name), cancellation)
         else { return }
-        if old.user != ClientKey.nobody { throw .notPermitted }
+        if old.user != root.user { throw .notPermitted }
     }
 
     /// Checks that attributes may be changed.
@@ -59,11 +59,11 @@ extension FuseOperations {
         _ changes: AttributeChanges, of number: fuse_ino_t, _ request: FuseRequest,
         _ cancellation: Cancellation
     ) throws(FileError) {
-        guard squashesRoot, request.caller.user == 0 else { return }
+        guard let root = rootAccount, request.caller.user == 0 else { return }
         if changes.isTouch { return try require(.write, on: number, request, cancellation) }
         try requireOwner(of: number, request, cancellation)
-        for id in [changes.user, changes.group] where ![nil, 0, ClientKey.nobody].contains(id) {
-            throw .notPermitted
-        }
+        guard [0, root.user].contains(changes.user ?? 0),
+            ([0] + root.groups).contains(changes.group ?? 0)
+        else { throw .notPermitted }
     }
 }

@@ -1,6 +1,7 @@
 // The operations that write, copy, tag and delete objects.
 
 import Base
+import MartletKit
 import Platform
 import S3Protocol
 
@@ -49,8 +50,13 @@ extension S3Call {
         guard origin != address || isNew || hasNewTags || algorithm != nil else {
             throw S3Error(.invalidRequest, "A copy of an object to itself must replace metadata.")
         }
+        var store = store
         if origin == address {
             try store.requireNoOpening(of: try store.locate(try store.existingPath(address)))
+            let old = source.info.attributes
+            if !store.caller.credentials.mayGive(to: .init(user: old.user, group: old.group)) {
+                store = store.inStewardSession
+            }
         }
         var metadata = isNew ? given : source.info.metadata(as: origin.key)
         metadata.tags = hasNewTags ? given.tags : source.info.metadata.tags

@@ -97,10 +97,14 @@ extension ObjectStore {
         // The masters would map root to nobody.
         let maySetRoot = caller.credentials.user == 0
         if old.user != 0 || maySetRoot { changes.user = old.user }
-        if old.group != 0 || maySetRoot || caller.credentials.group == 0 {
+        var maySetGroup = old.group != 0 || maySetRoot || caller.credentials.group == 0
+        if let account = fileSystem.ownKey?.account, !account.groups.contains(old.group) {
+            maySetGroup = try fileSystem.attributes(inode).group == old.group
+        }
+        if maySetGroup {
             changes.group = old.group
         } else {
-            // Another group must not get the rights of root's group.
+            // Another group must not get the rights of that group.
             changes.mode = mode & (0o707 | mode << 3 & 0o070)
         }
         let new = try fileSystem.setAttributes(inode, changes, size: nil)

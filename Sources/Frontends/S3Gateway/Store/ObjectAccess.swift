@@ -40,10 +40,11 @@ extension ObjectStore {
             // A caller without a key must not learn which buckets exist.
             return nil
         }
-        var view = ObjectStore(fileSystem, as: .anonymous, scope: scope, names: names)
-        (view.origin, view.snapshotRefusal) = (origin, BucketPolicy.closed)
+        let wider = inStewardSession
+        var view = ObjectStore(wider.fileSystem, as: .anonymous, scope: scope, names: names)
+        (view.origin, view.snapshotRefusal) = (wider.origin, BucketPolicy.closed)
         view.sponsor = CallerContext(
-            fileSystem: fileSystem,
+            fileSystem: wider.fileSystem,
             credentials: Credentials(user: owned.user, group: owned.group))
         return view
     }

@@ -59,6 +59,7 @@ package final class ObjectCopy {
     }
 
     private static func clone(_ source: StoredFile, into target: StoredFile) throws -> Bool {
+        guard source.fileSystem === target.fileSystem else { return false }
         do {
             try source.fileSystem.publisher.clone(source.handle, into: target.handle)
             return true

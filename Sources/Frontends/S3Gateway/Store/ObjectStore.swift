@@ -37,7 +37,7 @@ package struct ObjectStore: Sendable {
     /// Attempts of a change whose path others keep changing.
     private static let attempts = 64
 
-    let caller: CallerContext
+    private(set) var caller: CallerContext
     let scope: BucketScope
     /// The directory of the key, if the session is not that key's.
     var origin = InodeID.root
@@ -52,7 +52,7 @@ package struct ObjectStore: Sendable {
     let tuning: Tuning
     let random: @Sendable () -> UInt64
     let removals: RemovalCounter
-    /// A client with the cell key. It stores the documents that only root may write, and creates a
+    /// The gateway's own client. It stores the documents that only root may write, and creates a
     /// bucket's directory for uploads if the caller may write only further down.
     var steward: FileSystem?
     var fileSystem: FileSystem { caller.fileSystem }
@@ -65,6 +65,15 @@ package struct ObjectStore: Sendable {
         caller = CallerContext(fileSystem: fileSystem, credentials: credentials)
         (self.scope, self.names, self.tuning, self.random) = (scope, names, tuning, random)
         self.removals = removals ?? RemovalCounter(user: credentials.user, first: random())
+    }
+
+    /// The store in the steward's session, for what the masters would refuse to the key's user.
+    var inStewardSession: ObjectStore {
+        guard let steward, let key = fileSystem.ownKey, key.account != nil else { return self }
+        var store = self
+        store.caller = CallerContext(fileSystem: steward, credentials: caller.credentials)
+        (store.origin, store.snapshotRefusal) = (key.root, FileError.accessDenied)
+        return store
     }
 
     static let lostDirectory = S3Error(

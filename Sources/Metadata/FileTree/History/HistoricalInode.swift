@@ -79,7 +79,7 @@ enum HistoricalInode {
         switch self {
         case .list(let list):
             return list.tree.reaches(list.directory, with: key, by: session)
-                && key.rights(on: list.tree.attributes(list.slot)).contains(.search)
+                && list.tree.rights(of: key, on: list.tree.attributes(list.slot)).contains(.search)
         case .object(let view, let version):
             if version.inode == key.root { return true }
             let isRootReached = view.tree.reaches(view.root, with: key, by: session)
@@ -88,7 +88,7 @@ enum HistoricalInode {
                 var next = view.version(parent)
                 for _ in 0..<Limits.symlinkTarget {
                     guard let directory = next,
-                        key.rights(on: view.attributes(directory)).contains(.search)
+                        key.rights(on: directory).contains(.search)
                     else { return false }
                     if directory.inode == key.root { return true }
                     if directory.inode == view.root { return isRootReached }

@@ -93,10 +93,13 @@ private struct SnapshotAccess {
 }
 
 extension InodeVersion {
+    var accessEntries: [AccessList.Entry]? {
+        accessList.first.flatMap { AccessList($0.value)?.entries }
+    }
+
     func allows(_ wanted: Rights, to scope: UserScope) -> Bool {
         record.attributes(of: inode).allows(
-            wanted, to: scope.user, accessList.first.flatMap { AccessList($0.value)?.entries },
-            isMember: scope.groups.contains)
+            wanted, to: scope.user, accessEntries, isMember: scope.groups.contains)
     }
 
     fileprivate func hasPermissions(of other: InodeVersion) -> Bool {
@@ -164,7 +167,12 @@ extension FileTree {
         -> Rights
     {
         guard let (view, version) = snapshotObject(inode) else { return .all }
-        return view.presentRights(on: version) { rights(on: $0, with: key, by: session) ?? [] }
+        let present = view.presentRights(on: version) {
+            rights(on: $0, with: key, by: session) ?? []
+        }
+        // A deleted file keeps its last permissions.
+        guard key.account != nil, let last = liveVersion(of: version.inode) else { return present }
+        return present.intersection(key.rights(on: last))
     }
 
     /// The live inodes whose permissions or names can decide the access to an object in a snapshot.

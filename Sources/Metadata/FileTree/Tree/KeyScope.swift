@@ -25,7 +25,8 @@ extension FileTree {
     /// because inode numbers can be guessed.
     private func isOpen(_ directory: InodeID, to key: ClientKey) -> Bool {
         var place = directory
-        while let slot = inodes.find(place), key.rights(on: attributes(slot)).contains(.search) {
+        while let slot = inodes.find(place), rights(of: key, on: attributes(slot)).contains(.search)
+        {
             if place == key.root { return true }
             if place == .root { break }
             place = InodeID(rawValue: inodes[slot].place)
@@ -36,7 +37,7 @@ extension FileTree {
     /// The access that a key grants to an inode; nil if the inode is missing or out of scope.
     package func rights(on inode: InodeID, with key: ClientKey, by session: SessionID) -> Rights? {
         guard reaches(inode, with: key, by: session) else { return nil }
-        let rights = (try? attributes(of: inode)).map(key.rights(on:))
+        let rights = (try? attributes(of: inode)).map { self.rights(of: key, on: $0) }
         guard inode.isHistorical else { return rights }
         return rights?.subtracting(.write)
             .intersection(presentRights(on: inode, with: key, by: session))

@@ -16,7 +16,8 @@ package struct DeletedAccess {
         _ tree: FileTree, _ scope: UserScope = UserScope(), key: ClientKey? = nil,
         session: SessionID = .none, rules: Rules
     ) {
-        (self.tree, self.scope, self.key, self.session) = (tree, scope, key, session)
+        (self.tree, self.key, self.session) = (tree, key, session)
+        self.scope = key?.account?.scope(below: scope.base) ?? scope
         base = scope.base == .root ? key?.root ?? .root : scope.base
         checksOrigin = rules.has(.deletedOrigins)
     }
@@ -55,7 +56,7 @@ package struct DeletedAccess {
         guard let key else { return true }
         let (outer, live) = tree.deleted.ancestry(of: row, tree)
         let rights =
-            outer.flatMap { $0.copy }.map { key.rights(on: $0.record.attributes(of: $0.inode)) }
+            outer.flatMap { $0.copy }.map { key.rights(on: $0) }
             + [tree.rights(on: live, with: key, by: session) ?? []]
         return rights.allSatisfy { $0.contains([.read, .search]) }
     }
@@ -143,7 +144,7 @@ package struct DeletedAccess {
         if tree.volumes.isReadOnly(directory.volume, for: session) { return .mirror }
         if key?.isReadOnly == true { return .readOnly }
         if directory.flags.contains(.immutable) { return .immutable }
-        let isWritable = key?.rights(on: directory).contains(.write) ?? true
+        let isWritable = key.map { tree.rights(of: $0, on: directory).contains(.write) } ?? true
         return isWritable && userHas([.write, .search], on: directory.inode) ? nil : .denied
     }
 
@@ -154,6 +155,7 @@ package struct DeletedAccess {
         guard var undeletion = change.undeletion, !isUnrestricted, key?.isReadOnly != true,
             key?.reachesFiles != false
         else { return change }
+        undeletion.scope = scope
         switch undeletion.source {
         case .deleted(let row):
             guard let entry = tree.deleted.rows[row].flatMap(entry) else { throw .notFound }

@@ -3,7 +3,7 @@
 // state that the request acts on.
 
 package import Base
-package import FileTree
+import FileTree
 
 extension MasterState {
     /// Whether a key may learn the secret of another. A gateway gets no more rights than its own.
@@ -19,21 +19,29 @@ extension MasterState {
     }
 }
 
-extension FileTree {
-    /// Replaces each file to which the key lacks the `wanted` access with inode 0, so that only
-    /// that file of the batch fails.
-    package func masking(
-        _ files: [FileEnd], without wanted: Rights, with key: ClientKey, by session: SessionID
-    ) -> [FileEnd] {
-        files.map { file in
+extension [FileEnd] {
+    /// Replaces each other file with inode 0, so that only that file of a batch fails.
+    package func masking(allowing isAllowed: (InodeID) -> Bool) -> [FileEnd] {
+        map { file in
             var file = file
-            if rights(on: file.inode, with: key, by: session)?.contains(wanted) != true {
-                file.inode = InodeID(rawValue: 0)
-            }
+            if !isAllowed(file.inode) { file.inode = InodeID(rawValue: 0) }
             return file
         }
     }
+}
 
+extension Change {
+    /// Whether a descriptor that is open for writing suffices for the change (S19).
+    package var needsOnlyOpenFiles: Bool {
+        switch self {
+        case .extend, .allocate, .reallocate, .truncate, .volume(.thaw), .volume(.overlay): true
+        case .lock(let lock, _): lock.flavour != .names && lock.flavour != .placement
+        default: false
+        }
+    }
+}
+
+extension FileTree {
     /// The change as it is executed under a key. Throws stale for an inode out of scope, as if it
     /// did not exist; also accessDenied, notPermitted and readOnly.
     func permitted(_ change: Change, with key: ClientKey, by session: SessionID) throws(FileError)
@@ -51,14 +59,19 @@ extension FileTree {
             return change
         case .reserve(let count): return .reserve(writes ? count : 0)
         case .access(let accesses):
-            let own = accesses.filter { writes && reaches($0.inode, with: key, by: session) }
+            let wanted: Rights = key.account == nil ? [] : .read
+            let own = accesses.filter {
+                writes && rights(on: $0.inode, with: key, by: session)?.contains(wanted) == true
+            }
             // A read must not fail because its access time cannot be stored.
             return own.isEmpty ? .unlock([]) : .access(own)
         case .lock(let request, _) where request.flavour.isOfApplications: break
         case _ where !writes: throw .readOnly
         case .extend(let files, let numbers):
-            return .extend(
-                masking(files, without: .write, with: key, by: session), numbers: numbers)
+            let allowed = files.masking {
+                rights(on: $0, with: key, by: session)?.contains(.write) == true
+            }
+            return .extend(allowed, numbers: numbers)
         case .delegate(let directories, let names):
             let allowed = directories.filter {
                 (try? permitted(.lock(.names(of: $0)), with: key, by: session)) != nil
@@ -85,7 +98,10 @@ extension FileTree {
         if !writes, case .lock(let request, _) = change, home(of: request.inode) == request.inode {
             throw .isDirectory
         }
-        return key.squashesRoot ? try withoutRoot(change) : change
+        if key.account != nil, discardsProtected(by: change, with: key, by: session) {
+            throw .notPermitted
+        }
+        return key.squashesRoot ? try squashed(change, by: key) : change
     }
 
     /// The key under which a request for a write lease is checked. During a conversion, a key's
@@ -93,7 +109,7 @@ extension FileTree {
     func key(_ key: ClientKey, forLeaseOf id: VolumeID) -> ClientKey {
         guard conversions[id] != nil, let volume = volumes[id] else { return key }
         var widened = key
-        (widened.root, widened.squashesRoot) = (volume.root, false)
+        (widened.root, widened.squashesRoot, widened.account) = (volume.root, false, nil)
         // A session also reaches its delegated directories, wherever they are.
         return reaches(key.root, with: widened, by: .none) ? widened : key
     }

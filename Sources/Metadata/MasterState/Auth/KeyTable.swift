@@ -168,6 +168,7 @@ package struct KeyTable: Sendable {
             key.sealed.count <= ClientKey.sealedLength,
             key.isConsistent, key.role == .files || rules.has(key.role.rule),
             key.owner == nil || rules.has(.keyOwners),
+            key.account == nil || rules.has(.safeDefaults),
             key.owner?.umask ?? 0 <= 0o777, !key.hasEnded(at: time)
         else { throw Refusal(.badSetting, 0) }
         guard !keys.contains(key.id), !names.contains(key.name) else {

@@ -10,12 +10,15 @@ private let orphansPerReply = 65_536
 extension MasterState {
     /// Executes a numbered change once, and caches its outcome until the client has it (M12).
     mutating func applyOnce(
-        _ id: SessionID, _ number: RequestNumber, _ firstIncomplete: RequestNumber, _ change: Change
+        _ id: SessionID, _ number: RequestNumber, _ firstIncomplete: RequestNumber,
+        _ change: Change,
+        isVouched: Bool = false
     ) -> Outcome {
         if let known = sessions.admit(id, number, firstIncomplete) { return known }
         let outcome: Outcome
         do throws(FileError) {
-            let change = try permitted(change, by: id)
+            let isChecked = isVouched && change.needsOnlyOpenFiles
+            let change = isChecked ? change : try permitted(change, by: id)
             // The leader recalls the conflicting delegation (K1).
             if tree.obstacle(to: change, of: id) != nil { return .retry }
             if rules.has(.orphanOwners), tree.usesForeignOrphan(change, by: id) {

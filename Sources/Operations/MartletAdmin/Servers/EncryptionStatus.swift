@@ -58,12 +58,16 @@ package struct EncryptionStatus {
 }
 
 extension Admin {
-    /// Nil until the upgrade of the cell is complete.
-    package func encryption() throws(MartletError) -> EncryptionStatus? {
-        let isUpgraded = try request("encryption") { () throws(FileError) in
+    /// Whether the upgrade of the cell is complete.
+    package func isUpgraded() throws(MartletError) -> Bool {
+        try request("the cell's format") { () throws(FileError) in
             try fileSystem.masters.isUpgraded(Deadline(fileSystem.timeout, cancellation))
         }
-        guard isUpgraded else { return nil }
+    }
+
+    /// Nil until the upgrade of the cell is complete.
+    package func encryption() throws(MartletError) -> EncryptionStatus? {
+        guard try isUpgraded() else { return nil }
         guard case .encryption(let facts) = try reply(to: .encryption, "encryption") else {
             throw MartletError(file: .io, "encryption")
         }

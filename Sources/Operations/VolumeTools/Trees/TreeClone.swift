@@ -151,6 +151,13 @@ package struct TreeClone {
 
     private func checkRights(_ source: Attributes) throws {
         try service.caller.requireCloning(source)
+        if let account = service.fileSystem.ownKey?.account, source.inode.isHistorical,
+            source.user != account.user || !account.groups.contains(source.group)
+        {
+            var error = MartletError(file: .notPermitted, "the key acts as user \(account.user)")
+            error.message += " for the files of other users and groups; copy them with cp"
+            throw error
+        }
         guard service.fileSystem.ownKey?.squashesRoot == true, source.inode.isHistorical,
             source.user == 0 || source.group == 0 || source.device != 0 || source.isFlagged
         else { return }

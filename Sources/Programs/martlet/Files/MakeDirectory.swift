@@ -28,7 +28,7 @@ struct MakeDirectory: ParsableCommand {
         defer { cell.disconnect() }
         if owner != nil, cell.hasCellKey {
             cell = cell.acting(as: .administrator)
-        } else if let owner, !Credentials.process.mayGive(to: owner) {
+        } else if let owner, !cell.caller.credentials.mayGive(to: owner) {
             throw MartletError(
                 .denied,
                 "--owner \(owner.argument): only root or the cell key can give a directory to "

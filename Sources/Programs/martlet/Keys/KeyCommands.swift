@@ -43,10 +43,23 @@ extension Admin {
     func file(of key: ClientKey) throws(MartletError) -> KeyFile {
         guard let own = fileSystem.ownKey else { return target.file(ofKey: key.id) }
         guard own.id != key.id else { return KeyFile(target.keys.all, of: target.cell) }
-        let keys = try request(key.name) { () throws(FileError) in
-            try fileSystem.admin.secrets(of: key.id, for: target.keys.all)
+        // A server reloads its key file within a second.
+        let end = BootClock.now() + .seconds(3)
+        while true {
+            let keys = try request(key.name) { () throws(FileError) in
+                try fileSystem.admin.secrets(of: key.id, for: target.keys.all)
+            }
+            if keys[0].client?.authority == target.keys.current.client?.authority {
+                return KeyFile(keys, of: target.cell)
+            }
+            guard BootClock.now() < end else {
+                throw MartletError(
+                    .refusedAsUnsafe,
+                    "the leader lacks the new cell key: copy the key file to the masters"
+                )
+            }
+            BootClock.sleep(.milliseconds(200))
         }
-        return KeyFile(keys, of: target.cell)
     }
     /// Explains why an administrator cannot hand out a key.
     func checkIssue(of key: ClientKey) throws(MartletError) {
@@ -155,7 +168,8 @@ struct KeyList: ParsableCommand {
             "s3_user": key.owner.map { Int($0.user) }, "s3_group": key.owner.map { Int($0.group) },
             "s3_umask": key.owner?.octalUmask, "directory_removed": removed.contains(key.root),
             "role": "\(key.role)", "last_use": use.map { Amounts.time($0.time) },
-            "last_address": use?.address,
+            "last_address": use?.address, "user": key.account.map { Int($0.user) },
+            "groups": key.account?.groups.map { Int($0) },
         ])
     }
     private static func row(
@@ -165,15 +179,18 @@ struct KeyList: ParsableCommand {
     {
         let owner = key.owner.map { $0.argument + ($0.hasUmask ? " umask \($0.octalUmask)" : "") }
         let path = key.path.shown + (removed.contains(key.root) ? " (removed)" : "")
+        let root = key.squashesRoot ? "nobody" : key.reachesFiles ? "root" : "-"
         let access =
             switch key.role {
-            case .files: key.isReadOnly ? "read" : "all"
+            case .files:
+                (key.isReadOnly ? "read" : "all")
+                    + (key.account.map { " as \($0.argument)" } ?? "")
             case .volumes: "all+volumes"
             case .monitor, .backup, .admin, .gateway: "\(key.role)"
             }
         return [
             key.name, key.isToken ? "(join token)" : key.reachesFiles ? path : "-", access,
-            key.squashesRoot ? "nobody" : key.reachesFiles ? "root" : "-", owner ?? "-",
+            key.account.map { "\($0.user)" } ?? root, owner ?? "-",
             key.until == .zero ? "-" : Amounts.local(key.until) + note,
             use.map { "\(Amounts.local($0.time)) from \($0.address)" } ?? "-",
         ]

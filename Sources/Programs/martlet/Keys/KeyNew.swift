@@ -14,15 +14,22 @@ struct KeyNew: ParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "new", abstract: "Create a client key.",
         discussion: """
-            Give --path, or one of --monitor, --backup and --admin. With --path, the client sees \
-            one directory as the root, and can act there as any user but root. Use the file like \
-            the cell key: with --key, with -o key=, or in /etc/martlet.
+            Give --user, --path, or one of --monitor, --backup and --admin. With --path, the \
+            client sees one directory as the root; without --user, it can act there as any user \
+            but root. Use the file like the cell key: with --key, with -o key=, or in /etc/martlet.
             """)
 
     @Argument(help: "The name of the key: letters, digits, '-', '_' and '.'.")
     var name: String
     @Option(help: "The directory to which the key grants access.")
     var path: String?
+    @Option(
+        help: .init(
+            """
+            Act only as this Unix user, within --path (default: /). Without a list of groups, the \
+            user's groups on this host apply.
+            """, valueName: "user[:group,…]"))
+    var user: String?
     @Flag(help: "Read health, status, events, load and metrics, but no file names or content.")
     var monitor = false
     @Flag(help: "Read --path (default: /), and take, hold, compare and send its snapshots.")
@@ -75,10 +82,19 @@ struct KeyNew: ParsableCommand {
         if let other = others.first {
             throw ValidationError("\(role.option) cannot be combined with \(other)")
         }
-        guard path != nil || role.observesCell || role == .backup else {
+        if user != nil, let other = roles.first?.option ?? (s3 == nil ? nil : "--s3") {
+            throw ValidationError("--user cannot be combined with \(other)")
+        }
+        guard user == nil || !noRootSquash else {
+            throw ValidationError("--user cannot be combined with --no-root-squash")
+        }
+        guard path != nil || role == .files || role.observesCell || role == .backup else {
+            throw ValidationError("\(role.option) needs --path DIR")
+        }
+        guard path != nil || user != nil || role != .files else {
             throw ValidationError(
-                "say what the key is for: --path DIR, --monitor, --backup or --admin. With --path "
-                    + "/, its holder can read the files of every user")
+                "say what the key is for: --user USER, --path DIR, --monitor, --backup or --admin. "
+                    + "With --path / alone, its holder can read the files of every user")
         }
     }
 
@@ -101,6 +117,7 @@ struct KeyNew: ParsableCommand {
 
     mutating func run() throws {
         let (owner, path) = (try s3Owner(), path ?? "/")
+        let wanted = try user.map { try ClientKey.Account($0, of: "--user") }
         let admin = try cell.admin("key new")
         defer { admin.close() }
         let directory = try attempt(path) { () throws(FileError) in
@@ -112,7 +129,8 @@ struct KeyNew: ParsableCommand {
         let key = ClientKey(
             id: .random(in: 1 ... .max), name: name, root: directory.inode, path: path,
             isReadOnly: readOnly, squashesRoot: !noRootSquash, role: role,
-            until: try admin.end(after: time), owner: owner)
+            until: try admin.end(after: time), owner: owner,
+            account: try account(wanted, owner, admin))
         try admin.checkIssue(of: key)
         let file = output ?? "\(name).key"
         guard !LocalFile.exists(file) else {
@@ -136,6 +154,20 @@ struct KeyNew: ParsableCommand {
             throw MartletError(
                 .partlyDone, "the key was created without its file (martlet key renew): \(error)")
         }
+    }
+
+    /// An access key acts as its owner, unless it may act as root or the upgrade is unfinished.
+    private func account(_ wanted: ClientKey.Account?, _ owner: ClientKey.Owner?, _ admin: Admin)
+        throws(MartletError) -> ClientKey.Account?
+    {
+        guard wanted != nil || owner != nil && role == .files && !noRootSquash else { return nil }
+        guard try admin.isUpgraded() else {
+            if wanted == nil { return nil }
+            throw MartletError(
+                .refusedAsUnsafe, "--user: finish the upgrade of all servers first (martlet health)"
+            )
+        }
+        return wanted ?? owner.map { ClientKey.Account(user: $0.user, groups: [$0.group]) }
     }
 
     private func s3Owner() throws(MartletError) -> ClientKey.Owner? {
@@ -176,7 +208,9 @@ struct KeyNew: ParsableCommand {
                         + "in a mount, or create a bucket for this user with `martlet mkdir "
                         + "--owner \(owner.argument) ROOT/BUCKET`")
             }
-        } else if !key.isReadOnly, !key.rights(on: directory).contains(.write) {
+        } else if !key.isReadOnly, key.squashesRoot, key.account == nil,
+            !directory.rightsWithoutRoot.contains(.write)
+        {
             write(
                 error: "martlet: note: only root may write to \(path.shown), but root on the "
                     + "client is mapped to nobody: chown the directory, or create the key "
@@ -195,7 +229,9 @@ extension ClientKey {
     /// What the key's file does, as the predicate of a sentence.
     var grant: String {
         switch role {
-        case .files: "grants \(isReadOnly ? "read-only " : "")access to \(path.shown)"
+        case .files:
+            "grants \(isReadOnly ? "read-only " : "")access to \(path.shown)"
+                + (account.map { " as user \($0.argument)" } ?? "")
         case .volumes: "grants access to \(path.shown) and manages the volumes below it"
         case .gateway: "lets a gateway serve the access keys at and below \(path.shown)"
         case .monitor: "reads the state of the cell, but no files"

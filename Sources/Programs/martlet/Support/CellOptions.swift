@@ -78,7 +78,7 @@ struct CellOptions: ParsableArguments {
             throw MartletError(file: error, "cannot open a session")
         }
         if forTrees { Memory.keepFreed() }
-        return Cell(fileSystem, as: .process)
+        return Cell(fileSystem, as: .command(with: fileSystem.ownKey))
     }
 
     static func connect(

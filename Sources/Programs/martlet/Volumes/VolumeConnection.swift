@@ -14,8 +14,9 @@ extension CellOptions {
     ) throws -> Value {
         let admin = try admin(label, needs: key)
         defer { admin.close() }
+        let caller = Credentials.command(with: admin.fileSystem.ownKey)
         return try body(
-            VolumeService(admin.fileSystem, as: key == .files ? .process : .administrator))
+            VolumeService(admin.fileSystem, as: key == .files ? caller : .administrator))
     }
 
     /// The same for a command that reports progress and can be interrupted.

@@ -51,6 +51,27 @@ package struct ClientKey: Hashable, Listed {
         }
     }
 
+    /// The only user as whom a key acts.
+    package struct Account: Hashable, Sendable {
+        package let user: UInt32
+        /// The first is the primary group.
+        package let groups: [UInt32]
+
+        /// A record with this many groups is no larger than that of a join token.
+        package static let mostGroups = 60
+        package static let nobody = Account(user: ClientKey.nobody, groups: [ClientKey.nobody])
+
+        package init(user: UInt32, groups: [UInt32]) { (self.user, self.groups) = (user, groups) }
+
+        package var group: UInt32 { groups.first ?? ClientKey.nobody }
+        package func scope(below base: InodeID) -> UserScope {
+            UserScope(base: base, user: user, groups: groups)
+        }
+        fileprivate var isValid: Bool {
+            (1...Self.mostGroups).contains(groups.count) && user != 0 && !groups.contains(0)
+        }
+    }
+
     /// Random, never 0.
     package var id: UInt64
     /// Unique in the cell.
@@ -71,11 +92,14 @@ package struct ClientKey: Hashable, Listed {
     package var user: SessionID
     /// Only a key with an owner is an S3 access key.
     package var owner: Owner?
+    /// The servers enforce modes and ACLs for this user (S18). Such a key also squashes root.
+    package var account: Account?
 
     package init(
         id: UInt64, name: String, root: InodeID = .root, path: String = "/",
         isReadOnly: Bool = false, squashesRoot: Bool = true, role: Role = .files,
-        until: Timestamp = .zero, sealed: [UInt8] = [], user: SessionID = .none, owner: Owner? = nil
+        until: Timestamp = .zero, sealed: [UInt8] = [], user: SessionID = .none,
+        owner: Owner? = nil, account: Account? = nil
     ) {
         self.id = id
         self.name = name
@@ -88,6 +112,7 @@ package struct ClientKey: Hashable, Listed {
         self.sealed = sealed
         self.user = user
         self.owner = owner
+        self.account = account
     }
     /// A join token only lets a host fetch the cell key.
     package var isToken: Bool { !sealed.isEmpty }
@@ -96,7 +121,8 @@ package struct ClientKey: Hashable, Listed {
 
     /// Whether the other fields fit the role.
     package var isConsistent: Bool {
-        switch role {
+        if let account { return account.isValid && squashesRoot && !isToken }
+        return switch role {
         case .files: owner == nil || !isToken
         case .volumes: !isToken && !isReadOnly
         case .backup: !isToken && owner == nil
@@ -119,11 +145,8 @@ package struct ClientKey: Hashable, Listed {
 
     package func hasEnded(at time: Timestamp) -> Bool { until > .zero && until <= time }
 
-    /// The key's rights on an inode below its root.
-    package func rights(on inode: Attributes) -> Rights {
-        let rights = squashesRoot ? inode.rightsWithoutRoot : .all
-        return isReadOnly ? rights.subtracting(.write) : rights
-    }
+    /// The user to whom the client's root is mapped; nil if root keeps its privileges.
+    package var rootAccount: Account? { account ?? (squashesRoot ? .nobody : nil) }
 
     /// The most client keys of a cell.
     package static let limit = 16_384
@@ -137,7 +160,7 @@ package struct ClientKey: Hashable, Listed {
     package static let nobody: UInt32 = 65_534
 
     /// The byte for `squashesRoot` and `role`, which is a flag in all released formats.
-    /// Its two highest bits announce the owner and that owner's umask.
+    /// Its three highest bits announce the owner, that owner's umask and the account.
     private struct Access {
         enum Root: UInt8, CaseIterable {
             case root, nobody
@@ -155,29 +178,44 @@ package struct ClientKey: Hashable, Listed {
             }
         }
         let root: Root
-        let owner: Owner?
+        var owner: Owner?
+        var account: Account?
 
         private static let (hasOwner, hasUmask): (UInt8, UInt8) = (0x80, 0x40)
+        private static let hasAccount: UInt8 = 0x20
+
         static let coder = Coder<Self>(shape: .flag) { writer, access in
-            guard let owner = access.owner else { return writer.write(access.root.rawValue) }
-            writer.write(access.root.rawValue | hasOwner | (owner.hasUmask ? hasUmask : 0))
-            writer.put(owner.user, owner.group)
-            if owner.hasUmask { writer.write(owner.umask) }
+            let ownerBits = access.owner.map { hasOwner | ($0.hasUmask ? hasUmask : 0) } ?? 0
+            writer.write(
+                access.root.rawValue | ownerBits | (access.account == nil ? 0 : hasAccount))
+            if let owner = access.owner {
+                writer.put(owner.user, owner.group)
+                if owner.hasUmask { writer.write(owner.umask) }
+            }
+            if let account = access.account { writer.put(account.user, account.groups) }
         } read: { (reader) throws(DecodeError) in
             let bits = try reader.read(UInt8.self)
-            let flags = bits & hasOwner == 0 ? 0 : hasOwner | hasUmask
+            let flags = hasAccount | (bits & hasOwner == 0 ? 0 : hasOwner | hasUmask)
             guard let root = Root(rawValue: bits & ~flags) else {
                 throw .invalid(field: "access of a key", value: UInt64(bits))
             }
-            guard flags != 0 else { return Self(root: root, owner: nil) }
-            var owner = try Owner(user: reader.get(), group: reader.get())
-            if bits & hasUmask != 0 { owner.umask = try reader.get() }
-            return Self(root: root, owner: owner)
+            var access = Self(root: root)
+            if bits & hasOwner != 0 {
+                var owner = try Owner(user: reader.get(), group: reader.get())
+                if bits & hasUmask != 0 { owner.umask = try reader.get() }
+                access.owner = owner
+            }
+            if bits & hasAccount != 0 {
+                access.account = try Account(
+                    user: reader.get(), groups: reader.get(atMost: Account.mostGroups))
+            }
+            return access
         }
     }
     private var access: Access {
         let own = Access.Root.allCases.first { $0.role == role } ?? .root
-        return Access(root: own == .root && squashesRoot ? .nobody : own, owner: owner)
+        return Access(
+            root: own == .root && squashesRoot ? .nobody : own, owner: owner, account: account)
     }
 
     package static let fields = Fields(
@@ -190,7 +228,8 @@ package struct ClientKey: Hashable, Listed {
             ClientKey(
                 id: id, name: name, root: root, path: path, isReadOnly: isReadOnly,
                 squashesRoot: access.root == .nobody, role: access.root.role,
-                until: until, sealed: sealed, user: user, owner: access.owner)
+                until: until, sealed: sealed, user: user, owner: access.owner,
+                account: access.account)
         },
         Field("number", \.id, .integer), Field("name", \.name, .text(atMost: nameLength)),
         Field("directory", \.root, .id), Field("its path", \.path, .text(atMost: pathLength)),

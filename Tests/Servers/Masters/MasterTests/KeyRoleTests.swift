@@ -66,27 +66,42 @@ private func encoded(_ value: some Coded) -> [UInt8] {
     return writer.bytes
 }
 
+/// A value for every tag that the decoder knows after `prefix`, except those in `skipped`.
+func samplesOfTags<Value>(
+    after prefix: [UInt8] = [], except skipped: [UInt8] = [],
+    _ read: (inout ByteReader) throws(DecodeError) -> Value
+) -> [Value] {
+    var random = SeededRandom(seed: 1)
+    func decode(_ bytes: [UInt8]) -> Result<Value, DecodeError> {
+        var reader = ByteReader(prefix + bytes)
+        return Result { () throws(DecodeError) in try read(&reader) }
+    }
+    var all: [Value] = []
+    tags: for tag in 0...UInt8.max where !skipped.contains(tag) {
+        if case .failure(.invalid) = decode([tag]) { continue }
+        for _ in 0..<50_000 {
+            let bytes: [UInt8] = (0..<120).map { _ in random.chance(1, of: 8) ? 1 : 0 }
+            guard case .success(let value) = decode([tag] + bytes) else { continue }
+            all.append(value)
+            continue tags
+        }
+        Issue.record("no sample for tag \(tag)")
+    }
+    return all
+}
+
 /// A request for every tag that the decoder knows, with its row. `special` has those requests whose
 /// rights depend on their arguments.
 private func rows<Value: Coded>(_ table: Table, special: [(Value, [Role])] = []) throws
     -> [(Value, [Role])]
 {
-    var (all, random) = (special, SeededRandom(seed: 1))
-    func decode(_ bytes: [UInt8]) -> Result<Value, DecodeError> {
-        var reader = ByteReader(bytes)
-        return Result { () throws(DecodeError) in try Value(from: &reader) }
-    }
-    for tag in 0...UInt8.max where !special.contains(where: { encoded($0.0)[0] == tag }) {
-        if case .failure(.invalid) = decode([tag]) { continue }
-        let samples = (0..<50_000).lazy.compactMap { _ in
-            try? decode([tag] + (0..<120).map { _ in random.chance(1, of: 8) ? 1 : 0 }).get()
+    let samples = samplesOfTags(except: special.map { encoded($0.0)[0] }, Value.init(from:))
+    return try special
+        + samples.map { value in
+            let name = "\(value)".prefix { $0 != "(" }
+            let row = table.first { $0.names.split(separator: " ").contains(name) }
+            return (value, try #require(row, "\(name) has no row").roles)
         }
-        let value = try #require(samples.first { _ in true }, "no sample for tag \(tag)")
-        let name = "\(value)".prefix { $0 != "(" }
-        let row = table.first { $0.names.split(separator: " ").contains(name) }
-        all.append((value, try #require(row, "\(name) has no row").roles))
-    }
-    return all
 }
 
 /// The volumes /volume and /other, and a session for a key of each role. The keys for files,

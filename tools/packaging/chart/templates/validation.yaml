@@ -17,7 +17,7 @@
 {{- end -}}
 
 {{- if and .Values.s3.enabled (not (or $cell.enabled .Values.keys.cellSecret .Values.keys.s3Secret)) -}}
-{{- fail "the S3 gateways need a key: set keys.cellSecret to serve all access keys, or keys.s3Secret to serve one" -}}
+{{- fail "the S3 gateways need a key: set keys.s3Secret or keys.cellSecret" -}}
 {{- end -}}
 
 {{- if and .Values.s3.enabled .Values.keys.s3Secret (not .Values.s3.tlsSecret) (not (has "--plain" .Values.s3.extraArgs)) -}}

@@ -197,7 +197,7 @@ extension Leader {
         for origin in requests.takeFailed(tag) {
             switch origin {
             case .leader(let purpose): finish(purpose, nil, &context)
-            case .client(let address, _): context.reply(.retry, to: address)
+            case .client(let address, _, _): context.reply(.retry, to: address)
             }
             supervisor.requestRound()
         }
@@ -222,7 +222,7 @@ extension Leader {
         guard let origin else { return }
         switch origin {
         case .leader(let purpose): finish(purpose, outcome, &context)
-        case .client(let address, let opensFile):
+        case .client(let address, let opensFile, _):
             let outcome = located(volumes.attributed(outcome, of: action), &context)
             var reply = MetadataReply.outcome(outcome)
             if case .client(let session, let number, _, let change) = action {
@@ -232,7 +232,8 @@ extension Leader {
                 if address.key != 0 {
                     KeyCheck.countDenial(outcome, of: change, &context)
                     reply = permits.attach(
-                        to: reply, after: change, for: session, address.key, context)
+                        to: reply, after: change, for: session, address.key, sharing.writers,
+                        context)
                 }
                 reply = Self.fenced(reply, to: change, context)
             } else if case .session(let session, _) = outcome {

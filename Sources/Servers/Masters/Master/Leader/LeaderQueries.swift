@@ -22,7 +22,10 @@ extension Leader {
     mutating func admit(
         _ request: consuming ClientRequest, _ local: LocalMaster, _ context: inout MasterContext
     ) {
-        guard request.address.key == 0 || KeyCheck.admit(&request, &requests, &context) else {
+        guard
+            request.address.key == 0
+                || KeyCheck.admit(&request, &requests, sharing.writers, &context)
+        else {
             return
         }
         keys.note(request, local, &context)
@@ -140,7 +143,7 @@ extension Leader {
         _ queued: QueuedQuery, _ local: LocalMaster, _ context: inout MasterContext
     ) {
         guard queued.address.key != 0 else { return answer(confined: queued, local, &context) }
-        answer(confined: KeyCheck.confine(queued, context), local, &context)
+        answer(confined: KeyCheck.confine(queued, sharing.writers, context), local, &context)
     }
 
     private mutating func answer(
@@ -150,7 +153,9 @@ extension Leader {
         var reply: MetadataReply
         if !queued.leases.isEmpty, let grants = sharing.grantLeases(of: queued, context) {
             reply = DirectoryGrant.reply(grants, supervisor.cluster.servers, context)
-        } else if address.key != 0, let refusal = KeyCheck.answer(queued, &permits, &context) {
+        } else if address.key != 0,
+            let refusal = KeyCheck.answer(queued, &permits, sharing.writers, &context)
+        {
             sharing.cancelOpen(queued)
             reply = refusal
         } else if let place = queued.query.lookup {
@@ -175,7 +180,7 @@ extension Leader {
             }
         }
         if address.key != 0 {
-            reply = permits.attach(to: reply, for: session, address.key, context)
+            reply = permits.attach(to: reply, for: session, address.key, sharing.writers, context)
         }
         requests.queries.countReply(bytes: context.send(reply, to: address))
     }
@@ -304,6 +309,10 @@ extension Leader {
                 return reply
             }
             return .volume(inner.withoutNewFields)
+        case .extendedAttributes(let inode)
+        where context.metadata.keys.key(queued.address.key)?.account != nil:
+            let names = try context.metadata.tree.extendedAttributes(inode)
+            return .names(names.filter { !$0.starts(with: "trusted.".utf8) })
         case .statistics:
             let statistics = supervisor.cluster.servers.statistics(context)
             return statistics.map { .statistics($0) } ?? .outcome(.retry)

@@ -20,6 +20,8 @@ struct ClientRequest: Sendable {
     var message: MetadataRequest
     /// When the request stops waiting for conflicting clients; nil until it is first parked.
     var parkedUntil: Instant?
+    /// Whether the leader vouches for the change (S19).
+    var isVouched = false
 
     var session: SessionID { message.session }
     var tenant: Tenant { Tenant(key: address.key, client: session.rawValue) }

@@ -10,17 +10,18 @@ import Wire
 enum CommandOrigin: Sendable {
     case leader(Purpose)
     /// A client's request. `opensFile` means that the client also opens the file that it creates.
-    case client(ReplyAddress, opensFile: Bool)
+    case client(ReplyAddress, opensFile: Bool, isVouched: Bool)
 
     init(_ queued: QueuedChange) {
         var opensFile = false
         if case .create(let new) = queued.change { opensFile = new.kind == .file && new.isOpen }
-        self = .client(queued.address, opensFile: opensFile)
+        self = .client(queued.address, opensFile: opensFile, isVouched: queued.request.isVouched)
     }
 
     var address: ReplyAddress? {
-        if case .client(let address, _) = self { address } else { nil }
+        if case .client(let address, _, _) = self { address } else { nil }
     }
+    var isVouched: Bool { if case .client(_, _, true) = self { true } else { false } }
 }
 
 /// What the leader remembers of an entry until it is applied or has failed.
@@ -55,8 +56,10 @@ struct CommandBatch {
     mutating func append(
         _ action: Command.Action, from origin: CommandOrigin, noteName: (FileKey) -> Void
     ) -> Int {
-        Command(time: time(of: action), action: action, keyID: origin.address?.key ?? 0).encode(
-            into: &body)
+        Command(
+            time: time(of: action), action: action, keyID: origin.address?.key ?? 0,
+            isVouched: origin.isVouched
+        ).encode(into: &body)
         entry.origins.append(origin)
         action.forEachChangedName { place in
             let name = FileKey.name(place)

@@ -40,7 +40,9 @@ extension MasterState {
                 reply.isComplete = false
                 break
             }
-            if isPath, key?.rights(on: directory).contains(.search) == false { throw .accessDenied }
+            if isPath, let key, !tree.rights(of: key, on: directory).contains(.search) {
+                throw .accessDenied
+            }
             let found = entry(name, in: directory.inode, with: key, by: session)
             if isPath {
                 guard let found else { break }
@@ -67,7 +69,7 @@ extension MasterState {
     private func description(of inode: Attributes, _ name: [UInt8], with key: ClientKey?)
         -> Description
     {
-        let isHidden = key?.squashesRoot == true && Self.isPrivate(name, of: inode)
+        let isHidden = key.map { tree.hides(name, of: inode, from: $0) } ?? false
         return Description(
             attributes: inode,
             value: isHidden ? nil : try? tree.extendedAttribute(inode.inode, name),

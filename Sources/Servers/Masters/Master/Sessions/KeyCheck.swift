@@ -25,7 +25,7 @@ enum KeyCheck {
     /// Authorizes a request on arrival, before it can affect other clients. Returns false if the
     /// request was refused, or was queued because its key is unknown.
     static func admit(
-        _ request: inout ClientRequest, _ requests: inout RequestPipeline,
+        _ request: inout ClientRequest, _ requests: inout RequestPipeline, _ writers: FileWriters,
         _ context: inout MasterContext
     ) -> Bool {
         // The key may have been revoked after the dump, which only the adoption finds out (A10).
@@ -46,7 +46,12 @@ enum KeyCheck {
         var error: FileError?
         switch request.message.body {
         case .change(let change):
-            let allowed = context.metadata.confining(change, to: key, request.session)
+            let vouched =
+                context.isUpgraded
+                ? writers.vouched(change, with: key, by: request.session, context.metadata.tree)
+                : nil
+            request.isVouched = vouched != nil
+            let allowed = vouched ?? context.metadata.confining(change, to: key, request.session)
             if allowed == nil { context.work.deniedRequests += 1 }
             // A denied change still goes through the log, because an earlier attempt may have
             // succeeded. Replace it with a change that names no inode, and so causes no recall.
@@ -58,7 +63,7 @@ enum KeyCheck {
             switch query {
             case .session(.awaitLock), .admin(.order), .admin(.checkpoint),
                 .admin(.part):
-                error = context.metadata.refusal(of: query, with: key, request.session)
+                error = context.metadata.refusal(of: query, with: key, request.session, writers)
             default: break
             }
         }
@@ -73,18 +78,26 @@ enum KeyCheck {
 
     /// The query as it applies within the key's directory. That directory is the client's root,
     /// and its own parent.
-    static func confine(_ queued: QueuedQuery, _ context: MasterContext) -> QueuedQuery {
+    static func confine(_ queued: QueuedQuery, _ writers: FileWriters, _ context: MasterContext)
+        -> QueuedQuery
+    {
         guard let key = context.metadata.keys.key(queued.address.key), !queued.hasUnknownKey else {
             return queued
         }
         let read: Read
         if case .read(.look(let files)) = queued.query {
             read = .look(
-                context.metadata.tree.masking(files, without: [], with: key, by: queued.session))
+                writers.masking(
+                    files, without: [], with: key, by: queued.session, context.metadata.tree))
         } else if queued.query == .read(.attributes(.root))
             || queued.query.lookup == NamePlace(parent: key.root, name: [0x2E, 0x2E])
         {
             read = .attributes(key.root)
+        } else if case .read(.readDirectory(let inode, let cookie, let limit, true)) = queued.query,
+            context.metadata.tree.rights(on: inode, with: key, by: queued.session)?
+                .contains(.search) == false
+        {
+            read = .readDirectory(inode, after: cookie, limit: limit, withAttributes: false)
         } else {
             return queued
         }
@@ -94,7 +107,8 @@ enum KeyCheck {
     /// Authorizes a confined query after its read index. Returns the reply, or nil if the caller
     /// must answer the query.
     static func answer(
-        _ queued: QueuedQuery, _ permits: inout PermitIssuer, _ context: inout MasterContext
+        _ queued: QueuedQuery, _ permits: inout PermitIssuer, _ writers: FileWriters,
+        _ context: inout MasterContext
     )
         -> MetadataReply?
     {
@@ -109,11 +123,12 @@ enum KeyCheck {
         case .read(.keys): return .keys(key.isToken && session == .none ? [] : [key])
         case .session(.permits(let chunks)):
             guard context.metadata.sessions.contains(session) else { return .outcome(.sessionDead) }
-            return .permits(permits.issue(for: chunks, key, session, context))
+            return .permits(permits.issue(for: chunks, key, session, writers, context))
         case .read(.look): return nil
         default: break
         }
-        guard let error = context.metadata.refusal(of: queued.query, with: key, session) else {
+        guard let error = context.metadata.refusal(of: queued.query, with: key, session, writers)
+        else {
             return nil
         }
         count(error, on: queued.query.subjects, &context)
@@ -165,7 +180,8 @@ extension MasterState {
     /// Whether the session may receive the content of a directory.
     func mayRead(_ directory: InodeID, _ session: SessionID) -> Bool {
         guard let key = keys.key(of: session) else { return sessions.contains(session) }
-        return refusal(of: .read(.content(directory, after: 0)), with: key, session) == nil
+        return refusal(of: .read(.content(directory, after: 0)), with: key, session, FileWriters())
+            == nil
     }
 
     func reaches(_ inode: InodeID, _ session: SessionID) -> Bool {
@@ -189,7 +205,7 @@ extension MasterState {
         case .volume(.cloneContent(let source, _)) where isClosed(source.inode): return nil
         case .extend(let files, let numbers):
             return .extend(
-                tree.masking(files, without: [], with: key, by: session), numbers: numbers)
+                files.masking { tree.reaches($0, with: key, by: session) }, numbers: numbers)
         case .unlock(let ranges):
             return .unlock(
                 ranges.filter { !isOutside($0.inode) || tree.locks.hasLock(like: $0, session) })
@@ -198,7 +214,9 @@ extension MasterState {
         }
     }
 
-    fileprivate func refusal(of query: MetadataQuery, with key: ClientKey, _ session: SessionID)
+    fileprivate func refusal(
+        of query: MetadataQuery, with key: ClientKey, _ session: SessionID, _ writers: FileWriters
+    )
         -> FileError?
     {
         let wanted: Rights
@@ -214,33 +232,35 @@ extension MasterState {
         case .read(.volume(.space(let inode))):
             return tree.rights(on: inode, with: key, by: session) == nil ? .stale : nil
         case .read(let read): wanted = read.rights
+        case .session(.openForWriting(let file))
+        where key.account != nil && !key.isReadOnly && !file.isHistorical:
+            wanted = .write
         case .session(let call): wanted = call.rights
         }
         for inode in query.subjects {
-            guard let rights = tree.rights(on: inode, with: key, by: session) else { return .stale }
+            guard let rights = writers.rights(on: inode, with: key, by: session, tree) else {
+                return .stale
+            }
             guard rights.contains(wanted) else { return .accessDenied }
         }
-        return key.squashesRoot && needsRoot(query, session) ? .accessDenied : nil
+        return key.squashesRoot && hasHiddenAttribute(query, key, session) ? .accessDenied : nil
     }
 
-    /// Whether only root may read an extended attribute.
-    static func isPrivate(_ name: [UInt8], of inode: Attributes?) -> Bool {
-        name.starts(with: "trusted.".utf8)
-            || name.starts(with: "user.".utf8) && inode?.rightsWithoutRoot.contains(.read) == false
-    }
-
-    /// Whether the reply would contain such an attribute.
-    private func needsRoot(_ query: MetadataQuery, _ session: SessionID) -> Bool {
+    /// Whether the reply would contain an extended attribute that the key may not read.
+    private func hasHiddenAttribute(_ query: MetadataQuery, _ key: ClientKey, _ session: SessionID)
+        -> Bool
+    {
         guard case .read(let query) = query else { return false }
-        let isPrivate = Self.isPrivate(_:of:)
         switch query {
         case .extendedAttribute(let inode, let name):
-            return isPrivate(name, try? tree.attributes(of: inode))
+            return tree.hides(name, of: try? tree.attributes(of: inode), from: key)
         case .content, .entries:
             guard case .content(let page)? = try? answer(query, by: session) else { return false }
-            return page.extended.contains { isPrivate($0.name, nil) }
+            return page.extended.contains { tree.hides($0.name, of: nil, from: key) }
                 || page.names.contains { known in
-                    known.extended.contains { isPrivate($0.name, known.entry.attributes) }
+                    known.extended.contains {
+                        tree.hides($0.name, of: known.entry.attributes, from: key)
+                    }
                 }
         default: return false
         }
@@ -267,7 +287,7 @@ extension SessionCall {
         switch self {
         case .lease(let lease): lease.name.isEmpty ? .read : .search
         // `describe` checks each directory of a path.
-        case .describe(let request): request.scope == .entries ? .read : []
+        case .describe(let request): request.scope == .entries ? [.read, .search] : []
         case .open, .openForWriting, .close, .opened, .writing, .wanted, .flushed, .awaitLock,
             .unshare, .downgrade, .withdraw, .permits, .report, .abandoned:
             []

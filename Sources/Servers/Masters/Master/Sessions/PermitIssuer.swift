@@ -20,7 +20,7 @@ struct PermitIssuer: Sendable {
     /// That saves the client a query.
     mutating func attach(
         to reply: MetadataReply, after change: Change? = nil, for session: SessionID,
-        _ keyID: UInt64,
+        _ keyID: UInt64, _ writers: FileWriters,
         _ context: MasterContext
     ) -> MetadataReply {
         guard let key = context.metadata.keys.key(of: session), key.id == keyID else {
@@ -29,12 +29,14 @@ struct PermitIssuer: Sendable {
         if let chain = reply.chain {
             // A frozen chunk's ID does not identify its files. Use the rights on the queried file.
             let rights =
-                context.metadata.tree.rights(on: chain.layout.inode, with: key, by: session) ?? []
+                writers.rights(
+                    on: chain.layout.inode, with: key, by: session, context.metadata.tree) ?? []
             let frozen = chain.frozen.flatMap(\.parts).prefix(Permit.most - 1).map {
                 sign(rights.subtracting(.write), on: $0, key, session, context)
             }
             return .permitted(
-                issue(for: chain.layout.chunks.map(\.chunk), key, session, context) + frozen, reply)
+                issue(for: chain.layout.chunks.map(\.chunk), key, session, writers, context)
+                    + frozen, reply)
         }
         if case .volume(.listings(let listings, _)) = reply {
             let permits = listings.flatMap(\.entries).compactMap { entry -> Permit? in
@@ -66,7 +68,7 @@ struct PermitIssuer: Sendable {
         }
         // The creation of such a file records its permit in the ledger, under the file's volume.
         let permits =
-            issue(for: (named + begun).map(\.chunk), key, session, context)
+            issue(for: (named + begun).map(\.chunk), key, session, writers, context)
             + placed.prefix(max(0, Permit.most - named.count - begun.count)).map {
                 let layer = ChunkLayer(top: $0, truncation: $0.chunk.version)
                 return sign(.write, on: layer, key, session, context)
@@ -75,7 +77,8 @@ struct PermitIssuer: Sendable {
     }
 
     mutating func issue(
-        for chunks: [ChunkID], _ key: ClientKey, _ session: SessionID, _ context: MasterContext
+        for chunks: [ChunkID], _ key: ClientKey, _ session: SessionID, _ writers: FileWriters,
+        _ context: MasterContext
     )
         -> [Permit]
     {
@@ -84,7 +87,8 @@ struct PermitIssuer: Sendable {
                 let layout = try? context.metadata.tree.layout(
                     chunk.inode, first: chunk.index, count: 1),
                 let place = layout.chunks.first, place.chunk == chunk,
-                var rights = context.metadata.tree.rights(on: chunk.inode, with: key, by: session)
+                var rights = writers.rights(
+                    on: chunk.inode, with: key, by: session, context.metadata.tree)
             else { return nil }
             if !context.metadata.tree.isWritable(chunk.inode, by: session) { rights.remove(.write) }
             let layer = ChunkLayer(top: place, truncation: layout.truncation)

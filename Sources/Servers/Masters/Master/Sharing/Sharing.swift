@@ -253,7 +253,8 @@ struct Sharing: Sendable {
     /// Registers a writer. A client key needs write access, because writers delay other clients.
     mutating func addWriter(_ session: SessionID, to file: InodeID, _ context: MasterContext) {
         if let key = context.metadata.keys.key(of: session),
-            context.metadata.tree.rights(on: file, with: key, by: session)?.contains(.write) != true
+            writers.rights(on: file, with: key, by: session, context.metadata.tree)?
+                .contains(.write) != true
         {
             return
         }
