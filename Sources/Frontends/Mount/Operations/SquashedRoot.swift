@@ -1,6 +1,6 @@
-// Permission checks for a root user that the key maps to another user. The kernel allows root
-// everything, and for most keys the servers refuse only what no other user could do either (S12).
-// The mount therefore checks root's access to the files of other users.
+// Permission checks for a root user that the key maps to nobody. The kernel allows root everything,
+// and the servers refuse only what no other user could do either (S12). The mount therefore checks
+// root's access to the files of other users. For a person's key, the servers do that (S18).
 
 import Base
 import CFuse
@@ -13,10 +13,10 @@ extension FuseOperations {
     private func foreign(
         _ number: fuse_ino_t, _ request: FuseRequest, _ cancellation: Cancellation
     ) throws(FileError) -> Attributes? {
-        guard let rootAccount, request.caller.user == 0 else { return nil }
+        guard rootAccount == .nobody, request.caller.user == 0 else { return nil }
         var found = directories.findNews(of: inode(number))
         if found == nil { found = try attributes(number, cancellation) }
-        return found?.user == rootAccount.user ? nil : found
+        return found?.user == ClientKey.nobody ? nil : found
     }
 
     /// Throws `accessDenied`.
@@ -25,10 +25,11 @@ extension FuseOperations {
         _ cancellation: Cancellation
     ) throws(FileError) {
         try require(wanted, inSnapshot: number, request, cancellation)
-        guard let found = try foreign(number, request, cancellation), let root = rootAccount
-        else { return }
-        let entries = try fileSystem.accessList(of: found, cancellation)
-        guard found.allows(wanted, to: root.user, entries, isMember: root.groups.contains) else {
+        guard let found = try foreign(number, request, cancellation) else { return }
+        let (nobody, entries) = (
+            ClientKey.nobody, try fileSystem.accessList(of: found, cancellation)
+        )
+        guard found.allows(wanted, to: nobody, entries, isMember: { $0 == nobody }) else {
             throw .accessDenied
         }
     }
@@ -45,13 +46,12 @@ extension FuseOperations {
         name: UnsafePointer<CChar>, in parent: fuse_ino_t, _ request: FuseRequest,
         _ cancellation: Cancellation
     ) throws(FileError) {
-        guard let directory = try foreign(parent, request, cancellation), let root = rootAccount
-        else { return }
+        guard let directory = try foreign(parent, request, cancellation) else { return }
         try require([.write, .search], on: parent, request, cancellation)
-        guard directory.isSticky(for: root.user),
+        guard directory.isSticky(for: ClientKey.nobody),
             let old = try? fileSystem.lookup(directory.inode, self.name(name), cancellation)
         else { return }
-        if old.user != root.user { throw .notPermitted }
+        if old.user != ClientKey.nobody { throw .notPermitted }
     }
 
     /// Checks that attributes may be changed.
@@ -59,11 +59,11 @@ extension FuseOperations {
         _ changes: AttributeChanges, of number: fuse_ino_t, _ request: FuseRequest,
         _ cancellation: Cancellation
     ) throws(FileError) {
-        guard let root = rootAccount, request.caller.user == 0 else { return }
+        guard rootAccount == .nobody, request.caller.user == 0 else { return }
         if changes.isTouch { return try require(.write, on: number, request, cancellation) }
         try requireOwner(of: number, request, cancellation)
-        guard [0, root.user].contains(changes.user ?? 0),
-            ([0] + root.groups).contains(changes.group ?? 0)
-        else { throw .notPermitted }
+        for id in [changes.user, changes.group] where ![nil, 0, ClientKey.nobody].contains(id) {
+            throw .notPermitted
+        }
     }
 }
