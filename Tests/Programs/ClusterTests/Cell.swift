@@ -214,8 +214,15 @@ final class Cell {
     }
 
     /// Restarts members on disks that can be made to fail (tools/testing/lossyfs).
-    func makeLossy(_ members: [String]) throws {
-        try moveDisks(of: members, startLossy)
+    /// With `encrypts`, the first disk and every second one after it are encrypted.
+    func makeLossy(_ members: [String], encrypts: Bool = false) throws {
+        if encrypts { try martlet("encrypt", "cell") }
+        var isEncrypted = false
+        try moveDisks(of: members) { below, disk in
+            isEncrypted = encrypts && !isEncrypted
+            if isEncrypted { try martlet("encrypt", "disk", below) }
+            try startLossy(below, disk)
+        }
     }
     private func startLossy(_ below: String, _ disk: String) throws {
         let program = Self.program.dropLast("martlet".count) + "lossyfs"

@@ -116,6 +116,26 @@ extension Cell {
     }
 
     @Test(
+        "A damaged snapshot that a mirror has locked stays, and the repaired one gets another name",
+        .enabled(if: Scenario.isChosen("lost-mirror")))
+    func lostLockedMirror() throws {
+        try Cell.withOneReplica { cell, _ in
+            let replicate = "m volume replicate /v --to \(cell.path):/w"
+            try cell.shell("m volume create /v --goal 3; m volume create /w; m put data /v")
+            try cell.shell(
+                "m snapshot schedule /w --lock 1d; m snapshot create /v one; " + replicate)
+            try cell.loseReplica(of: "/w/data")
+            try cell.expect(replicate, 3, "one")
+            try cell.shell(
+                "m cat /w/.snapshots/$(m ls /w/.snapshots | grep repaired)/data | cmp - data")
+            try cell.expect("m snapshot remove /w one", 9, "locked")
+            try cell.shell("m snapshot unlock /w one; m snapshot remove /w one")
+            try cell.shell("m snapshot create /v two; " + replicate)
+            try cell.shell("m cat /w/.snapshots/two/data | cmp - data")
+        }
+    }
+
+    @Test(
         "A stream into a mirror that has lost data fails, and a full one repairs it",
         .enabled(if: Scenario.isChosen("lost-receiver")))
     func lostReceiver() throws {

@@ -13,7 +13,7 @@ import Testing
         try Scenario.run(name, pause: 20_000) { scenario in
             let cell = scenario.cell
             let victims = try members(scenario)
-            try cell.makeLossy(victims)
+            try cell.makeLossy(victims, encrypts: true)
             var random = SeededRandom(seed: UInt64(getpid()))
             for round in 0..<rounds {
                 try scenario.workload.progress(syncs: 3 + random.below(16), limit: 60)
@@ -178,7 +178,7 @@ import Testing
     func rot() throws {
         try Scenario.run("corrupt-replica") { scenario in
             let cell = scenario.cell
-            try cell.makeLossy(cell.members.filter { $0.hasPrefix("chunkserver") })
+            try cell.makeLossy(cell.members.filter { $0.hasPrefix("chunkserver") }, encrypts: true)
             // Enough that a hundredth of it is too much for a good disk.
             for file in 0..<32 as Range<UInt64> {
                 try writeFile("\(cell.mount)/\(file)", noise(4 << 20, seed: file), sync: true)
@@ -223,7 +223,7 @@ import Testing
             let content = noise(16 << 20, seed: 26)
             try writeFile(cell.folder + "/local", content)
             try writeFile(cell.mount + "/file", content, sync: true)
-            try cell.makeLossy(["chunkserver-1"])
+            try cell.makeLossy(["chunkserver-1"], encrypts: true)
             func lost() throws -> [Int] {
                 try run(["sh", "-c", "echo 1 >/proc/sys/vm/drop_caches"])
                 let output = try cell.check(
