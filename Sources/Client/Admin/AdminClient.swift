@@ -137,6 +137,13 @@ package struct AdminClient: Sendable {
         return keys
     }
 
+    /// A certificate chain for a gateway. Throws invalid for a name that it must not have.
+    package func certificate(for request: CertificateRequest) throws(FileError) -> [[UInt8]] {
+        guard case .certificate(let chain) = try query(.certificate(request)) else { throw .io }
+        guard !chain.isEmpty else { throw .invalid }
+        return chain
+    }
+
     /// The last uses of keys. A cell records them once its upgrade is complete.
     package func activity(of keys: [UInt64]) throws(FileError) -> [KeyActivity] {
         guard !knowsOnlyOwnKey, try metadata.masters.isUpgraded(deadline(nil)) else { return [] }

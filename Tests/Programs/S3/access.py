@@ -3,6 +3,7 @@
 import json
 import os
 import re
+import ssl
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 
@@ -371,8 +372,10 @@ def upload_to_own_directory(stage):
 def gateway_with_gateway_key(stage):
     bucket, file = stage.bucket(volume=[]), stage.folder / "gateway.key"
     martlet("key", "new", stage.folder.name, "--gateway", "--path", stage.root, "-o", file)
+    trust = ssl.create_default_context(cadata=martlet("key", "authority", "--name", "127.0.0.1"))
+    trust.verify_flags |= ssl.VERIFY_X509_STRICT
     with stage.gateway("--key", file) as gateway:
-        owner = Client(gateway.port, stage.key)
+        owner = Client(gateway.port, stage.key, trust)
         for key in "a/own", "foreign":
             owner("PUT", bucket / key, b"content").ok()
         owner("PUT", "/ruled", headers={"x-amz-object-ownership": "BucketOwnerEnforced"}).ok()
@@ -397,6 +400,8 @@ def gateway_with_client_key(stage):
     file = stage.folder / name
     printed = json.loads(martlet("s3", "credentials", name, "--json", "--key", file))
     equal((printed["access_key"], printed["secret_key"]), key)
+    # The secret is no part of the key file, so it cannot mount.
+    assert key.secret_key[:16] not in file.read_text()
     with stage.gateway("--key", file, root="/") as gateway:
         Client(gateway.port, key)("PUT", bucket / "a", b"content").ok()
         refused(Client(gateway.port, stage.key)("GET", bucket / "a"), 403, "InvalidAccessKeyId")

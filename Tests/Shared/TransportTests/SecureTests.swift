@@ -85,6 +85,26 @@ struct SecureTests {
         }
     }
 
+    @Test("A gateway's certificate does not pass for that of a server (S20)")
+    func gatewayCertificate() throws {
+        let (certificate, keys) = (ServerCertificate(), [Self.key(7)])
+        var point: [UInt8] = []
+        try certificate.renew(for: ["127.0.0.1", "s3.example", "*.s3.example"]) { request in
+            point = request.point
+            return request.chain(signedWith: keys)
+        }
+        let gateway = try HTTPListener(
+            on: "127.0.0.1:0", security: .given(certificate), connections: 9
+        ) { _ in }
+        defer { gateway.close() }
+        let address = remote(PeerAddress(network: gateway.address, socket: "", machine: ""))
+        #expect(isRefused(call(address, KeyRing(keys)), because: "certificate"))
+        for name in ["martlet", "MARTLET.", "a,DNS:martlet", "*.", ""] {
+            #expect(CertificateRequest(point: point, name: name).chain(signedWith: keys).isEmpty)
+        }
+        #expect(CertificateRequest(point: [4], name: "s3").chain(signedWith: keys).isEmpty)
+    }
+
     @Test(
         "Those speak who have a key in common; the end of a key ends its connections",
         arguments: [false, true])

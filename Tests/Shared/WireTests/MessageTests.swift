@@ -128,6 +128,11 @@ extension Samples {
             Sample(MetadataRequest(session: .none, query: .admin(.cell(.keySecrets(7))))),
             Sample(MetadataReply.cell(.keyActivity([listed(KeyActivity.self)]))),
             Sample(MetadataReply.cell(.keySecrets([listed(IssuedSecret.self)]))),
+            Sample(MetadataReply.cell(.certificate([[1, 2], [3]]))),
+            Sample(
+                MetadataRequest(
+                    session: .none,
+                    query: .admin(.cell(.certificate(listed(CertificateRequest.self)))))),
             Sample(listed(HostReport.self)), Sample(listed(MediumOrder.self)),
             Sample(KeyReport(fingerprints: [number(), number()])),
             Sample(

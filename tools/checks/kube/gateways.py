@@ -59,6 +59,9 @@ def bucket(name: str, root: str) -> Iterator[str]:
     login = f"{key['access_key']}:{key['secret_key']}"
     wait("the Service has both gateways", lambda: len(endpoints()) == 2)
     request(login, endpoints()[0], f"/{name}", "")
+    for gateway in pods_of("s3"):
+        secrets = [each["secret"] for each in gateway["spec"]["volumes"] if "secret" in each]
+        expect([each["secretName"].startswith("martlet-s3-") for each in secrets], [True])
     yield login
     upgrade("s3.enabled=false")
     wait("the gateways end", lambda: not pods_of("s3"))

@@ -76,7 +76,6 @@ def values() -> None:
         ("ssd, hdd, any", cell, "storageClass.parameters.coldMedia=none"),
         ("must not hold the cell key", cell, "keys.nodeSecret=martlet-cell-key"),
         ("gateways need a key", "masters={a}", "s3.enabled=true"),
-        ("cannot issue", "masters={a}", "s3.enabled=true", "keys.s3Secret=one"),
         ("root", cell, "s3.root=buckets"),
     ]:
         expect_failure(cause, lambda: render(*settings))  # noqa: B023

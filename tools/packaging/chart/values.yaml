@@ -28,7 +28,7 @@ keys:
   cellSecret: ""
   controllerSecret: ""
   nodeSecret: ""
-  # A key from `martlet key new --gateway`, or one access key. If empty, the gateways hold the cell key.
+  # The key of the S3 gateways. If empty, the Job creates one from `martlet key new --gateway`.
   s3Secret: ""
 
 storageClass:

@@ -2,6 +2,7 @@
 
 package import Base
 package import Client
+import ClientAdmin
 package import ClientSessions
 import Logging
 package import MartletKit
@@ -131,19 +132,41 @@ package final class GatewayServer: Sendable {
         throws(MartletError) -> HTTPListener.Security
     {
         if let files = options.certificate { return .given(files.certificate) }
-        guard keys.current.client != nil else {
-            let host = NetworkName(options.listen)?.host
-            let names = [host, gateway.domain, gateway.domain.map { "*.\($0)" }]
-            return .cell(keys, names: names.compactMap { $0 })
-        }
+        let host = NetworkName(options.listen)?.host
+        let names = [host, gateway.domain, gateway.domain.map { "*.\($0)" }].compactMap { $0 }
+        guard keys.current.client != nil else { return .cell(keys, names: names) }
+        let own = gateway.root.store.fileSystem
+        if own.servesOtherKeys { return .given(try leadersCertificate(for: names, own)) }
         let address = PeerAddress(network: options.listen, socket: "", machine: "")
         guard gateway.allowsPlain || !address.isOnNetwork else {
             throw MartletError(
                 .usage,
-                "the cell requires TLS, and a client key cannot issue a certificate; use "
+                "the cell requires TLS, and an access key gets no certificate; use "
                     + "--tls-cert and --tls-key, or --plain behind a proxy")
         }
         return .none
+    }
+
+    /// It is renewed each minute, so that it follows a rotation of the cell key.
+    private static func leadersCertificate(for names: [String], _ own: FileSystem)
+        throws(MartletError) -> ServerCertificate
+    {
+        let certificate = ServerCertificate()
+        @Sendable func renew() throws {
+            try certificate.renew(for: names) { try own.admin.certificate(for: $0) }
+        }
+        do { try renew() } catch {
+            throw MartletError(.failed, "cannot get a certificate from the leader: \(error)")
+        }
+        NamedThread.detach("s3-certificate") {
+            while true {
+                BootClock.sleep(.seconds(60))
+                do { try renew() } catch {
+                    gatewayLog.warning("the certificate was not renewed: \(error)")
+                }
+            }
+        }
+        return certificate
     }
 
     private func page(_ request: WebRequest) -> WebReply {

@@ -160,12 +160,13 @@ struct KeyNew: ParsableCommand {
     private func account(_ wanted: ClientKey.Account?, _ owner: ClientKey.Owner?, _ admin: Admin)
         throws(MartletError) -> ClientKey.Account?
     {
-        guard wanted != nil || owner != nil && role == .files && !noRootSquash else { return nil }
+        let isNew = wanted != nil || role.rule == .safeDefaults
+        guard isNew || owner != nil && role == .files && !noRootSquash else { return nil }
         guard try admin.isUpgraded() else {
-            if wanted == nil { return nil }
+            guard isNew else { return nil }
             throw MartletError(
-                .refusedAsUnsafe, "--user: finish the upgrade of all servers first (martlet health)"
-            )
+                .refusedAsUnsafe,
+                "such a key needs the upgrade of all servers to be finished (martlet health)")
         }
         return wanted ?? owner.map { ClientKey.Account(user: $0.user, groups: [$0.group]) }
     }

@@ -9,6 +9,7 @@
 
 package import Base
 package import LogStore
+import Transport
 package import Wire
 
 package enum NodeEvent: Hashable, Sendable {
@@ -56,6 +57,11 @@ package struct NodeSurroundings: Hashable, Sendable {
     package init(space: DiskSpace, connections: ConnectionCounts) {
         self.space = space
         self.connections = connections
+    }
+
+    /// Signs a gateway's certificate, for a core that has no cryptography of its own.
+    package func certify(_ request: CertificateRequest) -> [[UInt8]] {
+        request.chain(signedWith: keys)
     }
 }
 

@@ -9,7 +9,8 @@ import Platform
 
 /// A certificate chain with its key, which can be replaced while the listener runs.
 package final class ServerCertificate: Sendable {
-    fileprivate let context = Locked<NIOSSLContext?>(nil)
+    /// By the dialed address. The one for nil serves all others.
+    let contexts = Locked<[String?: NIOSSLContext]>([:])
 
     package init() {}
 
@@ -20,9 +21,8 @@ package final class ServerCertificate: Sendable {
             privateKey: .privateKey(try NIOSSLPrivateKey(bytes: key, format: .pem)))
         configuration.trustRoots = .certificates([])
         configuration.minimumTLSVersion = .tlsv12
-        configuration.shutdownTimeout = .milliseconds(250)
-        let new = try NIOSSLContext(configuration: configuration)
-        context.withLock { $0 = new }
+        let new = try SecureSide.context(configuration)
+        contexts.withLock { $0 = [nil: new] }
     }
 }
 
@@ -89,8 +89,10 @@ package final class HTTPListener: Sendable {
             let side = SecureSide(listening: keys, names: names)
             return { try side.handler(at: $0.localAddress) }
         case .given(let certificate):
-            return { _ in
-                certificate.context.withLock { $0 }.map { NIOSSLServerHandler(context: $0) }
+            return { channel in
+                let dialed = channel.localAddress?.hostAddress
+                return certificate.contexts.withLock { $0[dialed] ?? $0[nil] }
+                    .map { NIOSSLServerHandler(context: $0) }
             }
         }
     }

@@ -96,6 +96,8 @@ enum Certificate {
     private static let authorityAfter = 3_650 * 86_400
     /// The name that every server answers to.
     static let commonHostName = "martlet"
+    /// It marks the certificate of a gateway, which no caller of the cell accepts (S20).
+    static let gatewayHostName = "gateway.martlet"
 
     /// The authority's common name. It includes part of the key, so it changes in a key rotation.
     private static func name(of authority: KeyPair) -> String {
@@ -106,32 +108,37 @@ enum Certificate {
     /// will do. With `other` it is cross-signed, for callers that trust only that authority.
     static func ofAuthority(
         _ authority: KeyPair, signedBy signer: KeyPair, by other: KeyPair? = nil,
-        constraints: NameConstraints? = nil, now: Int
+        constraints: String? = nil, now: Int
     ) -> [UInt8] {
         var extensions = [
             // A chain has two authorities during a key rotation.
             (NID_basic_constraints, "critical,CA:TRUE,pathlen:1"),
             (NID_key_usage, "critical,keyCertSign"),
         ]
-        if let constraints { extensions.append((NID_name_constraints, constraints.configuration)) }
+        if let constraints { extensions.append((NID_name_constraints, constraints)) }
         return make(
             authority, name(of: authority), issuer: other ?? authority, signer, extensions,
             valid: now - before...now + (other == nil ? authorityAfter : after))
     }
-    /// A server certificate for `martlet` and these host names and IP addresses.
-    static func ofServer(
-        _ server: KeyPair, names: [String] = [], addresses: [String] = [], authority: KeyPair,
-        now: Int
-    ) -> [UInt8] {
-        let known = ([commonHostName] + names).map { "DNS:\($0)" } + addresses.map { "IP:\($0)" }
-        return make(
+    /// The chain of a certificate for host names and IP addresses, from the first authority.
+    static func chain(
+        of server: KeyPair, names: [String], addresses: [String], authorities: [KeyPair], now: Int
+    ) -> [[UInt8]] {
+        let (authority, known) = (
+            authorities[0], names.map { "DNS:\($0)" } + addresses.map { "IP:\($0)" }
+        )
+        let leaf = make(
             server, "Martlet server", issuer: authority, authority,
             [
                 (NID_basic_constraints, "critical,CA:FALSE"),
                 (NID_key_usage, "critical,digitalSignature"),
                 (NID_subject_alt_name, known.joined(separator: ",")),
             ], valid: now - before...now + after)
+        // A caller without the new key knows only the authority of the old one.
+        return [leaf]
+            + authorities.dropFirst().map { ofAuthority(authority, signedBy: $0, by: $0, now: now) }
     }
+
     /// The text as a certificate spells it; nil if it is not a host name.
     static func hostName(_ text: String) -> String? {
         let name = (text.hasSuffix(".") ? String(text.dropLast()) : text).lowercased()
@@ -200,7 +207,7 @@ extension CellKey {
     package func authorityCertificate(for constraints: NameConstraints) -> String {
         let authority = KeyPair.authority(of: self)
         let bytes = Certificate.ofAuthority(
-            authority, signedBy: authority, constraints: constraints, now: time(nil))
+            authority, signedBy: authority, constraints: constraints.configuration, now: time(nil))
         let memory = BIO_new(BIO_s_mem())
         defer { BIO_free(memory) }
         let length = PEM_write_bio(memory, "CERTIFICATE", "", bytes, bytes.count)

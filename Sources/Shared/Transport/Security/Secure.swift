@@ -38,29 +38,41 @@ final class SecureSide: Sendable {
 
     /// The TLS handler, which must come first in the pipeline. `local` is the dialed address.
     func handler(at local: SocketAddress? = nil) throws -> any ChannelHandler {
-        let configured = (names ?? []).compactMap { try? SocketAddress(ipAddress: $0, port: 0) }
-            .filter { !$0.isWildcard }.compactMap(\.hostAddress)
+        let configured = Self.addresses(among: names ?? [])
         let dialed = local?.hostAddress.map { [$0] } ?? []
-        let context = try context(for: configured.isEmpty ? dialed : Set(configured).sorted())
+        let context = try context(for: configured.isEmpty ? dialed : configured)
         return names == nil
             ? try NIOSSLClientHandler(context: context, serverHostname: nil)
             : NIOSSLServerHandler(context: context)
     }
+    static func addresses(among names: [String]) -> [String] {
+        let addresses = names.compactMap { try? SocketAddress(ipAddress: $0, port: 0) }
+        return Set(addresses.filter { !$0.isWildcard }.compactMap(\.hostAddress)).sorted()
+    }
+    static func hostNames(among names: [String]) -> Set<String> {
+        Set(names.compactMap(Certificate.hostName) + names.filter { $0.hasPrefix("*.") })
+    }
+
+    static func context(_ configuration: TLSConfiguration) throws -> NIOSSLContext {
+        var configuration = configuration
+        // A silent peer would keep a closed connection for the default of five seconds.
+        configuration.shutdownTimeout = .milliseconds(250)
+        return try NIOSSLContext(configuration: configuration)
+    }
+
     private func context(for addresses: [String]) throws -> NIOSSLContext {
         let (keys, now) = (keys.all, keys.wall())
         return try made.withLock { made in
             if let made = made[addresses], made.keys == keys, abs(now - made.time) < Self.renewal {
                 return made.context
             }
-            var configuration =
+            let configuration =
                 if let names {
                     try Self.listener(keys.map { KeyPair.authority(of: $0) }, names, addresses, now)
                 } else {
                     try Self.caller(keys.map(\.authorityPoint), now)
                 }
-            // A silent peer would keep a closed connection for the default of five seconds.
-            configuration.shutdownTimeout = .milliseconds(250)
-            let context = try NIOSSLContext(configuration: configuration)
+            let context = try Self.context(configuration)
             if made.count >= Self.contextLimit { made = [:] }
             made[addresses] = Made(keys: keys, time: now, context: context)
             return context
@@ -71,29 +83,28 @@ final class SecureSide: Sendable {
         _ authorities: [KeyPair], _ names: [String], _ addresses: [String], _ now: Int
     ) throws -> TLSConfiguration {
         let pair = KeyPair.fresh()
-        let authority = authorities[0]
-        // A caller without the new key knows only the authority of the old one.
-        let bridges = authorities.dropFirst().map { other in
-            Certificate.ofAuthority(authority, signedBy: other, by: other, now: now)
+        func chain(names: [String] = [], addresses: [String] = []) -> [[UInt8]] {
+            Certificate.chain(
+                of: pair, names: [Certificate.commonHostName] + names, addresses: addresses,
+                authorities: authorities, now: now)
         }
-        func chain(names: [String] = [], addresses: [String] = []) throws
-            -> [NIOSSLCertificateSource]
-        {
-            let leaf = Certificate.ofServer(
-                pair, names: names, addresses: addresses, authority: authority, now: now)
-            return try ([leaf] + bridges).map {
-                .certificate(try NIOSSLCertificate(bytes: $0, format: .der))
-            }
+        var named = Dictionary(hostNames(among: names).map { ($0, chain(names: [$0])) }) { $1 }
+        named[Certificate.commonHostName] = chain()
+        return try listener(pair, chain: chain(addresses: addresses), named: named)
+    }
+
+    /// A caller that asks for a host name gets its chain in `named`, and any other gets `chain`.
+    static func listener(_ pair: KeyPair, chain: [[UInt8]], named: [String: [[UInt8]]]) throws
+        -> TLSConfiguration
+    {
+        func sources(_ chain: [[UInt8]]) throws -> [NIOSSLCertificateSource] {
+            try chain.map { .certificate(try NIOSSLCertificate(bytes: $0, format: .der)) }
         }
-        var chains = [Certificate.commonHostName: try chain()]
-        let wildcards = names.filter { $0.hasPrefix("*.") }
-        for name in names.compactMap(Certificate.hostName) + wildcards where chains[name] == nil {
-            chains[name] = try chain(names: [name])
-        }
+        let chains = try named.mapValues(sources)
         var configuration = TLSConfiguration.makeServerConfiguration(
-            certificateChain: try chain(addresses: addresses),
+            certificateChain: try sources(chain),
             privateKey: .privateKey(try NIOSSLPrivateKey(bytes: pair.secret, format: .der)))
-        configuration.sslContextCallback = { [chains] hello, promise in
+        configuration.sslContextCallback = { hello, promise in
             var choice = NIOSSLContextConfigurationOverride.noChanges
             choice.certificateChain = (hello.serverHostname?.lowercased()).flatMap { name in
                 chains[name] ?? chains["*" + name.drop { $0 != "." }]
@@ -105,12 +116,14 @@ final class SecureSide: Sendable {
         configuration.minimumTLSVersion = .tlsv13
         return configuration
     }
-    /// Trusts only these authorities.
+    /// Trusts only these authorities, and no certificate that they have issued to a gateway.
     private static func caller(_ authorities: [[UInt8]], _ now: Int) throws -> TLSConfiguration {
         let signer = KeyPair.fresh()
         let roots = try authorities.compactMap { KeyPair(point: $0) }.map { authority in
-            try NIOSSLCertificate(
-                bytes: Certificate.ofAuthority(authority, signedBy: signer, now: now), format: .der)
+            let root = Certificate.ofAuthority(
+                authority, signedBy: signer,
+                constraints: "critical,excluded;DNS:\(Certificate.gatewayHostName)", now: now)
+            return try NIOSSLCertificate(bytes: root, format: .der)
         }
         var configuration = TLSConfiguration.makeClientConfiguration()
         configuration.minimumTLSVersion = .tlsv13

@@ -1,4 +1,4 @@
-// The operator's paged queries about client keys.
+// The queries about client keys, and what the leader issues to their holders.
 
 package import Base
 
@@ -57,4 +57,19 @@ package struct IssuedSecret: Hashable, Listed {
     package static let fields = Fields(
         "issued secret", Self.init(holder:sealed:), Field("holder", \.holder, .integer),
         Field("sealed secret", \.sealed, .list(.integer, atMost: 32)))
+}
+
+/// A gateway's request for an HTTPS certificate of the cell's authority.
+package struct CertificateRequest: Hashable, Listed {
+    /// The gateway's public key on P-256.
+    package var point: [UInt8]
+    /// A host name, `*.DOMAIN` or an IP address.
+    package var name: String
+
+    package init(point: [UInt8], name: String) { (self.point, self.name) = (point, name) }
+
+    package static let fields = Fields(
+        "certificate request", Self.init(point:name:),
+        Field("public key", \.point, .list(.integer, atMost: 65)),
+        Field("name", \.name, .text(atMost: 255)))
 }

@@ -32,7 +32,7 @@ package struct MetadataRequest: Message {
         case .query(.read(.volume(.permissions))), .query(.read(.volume(.hiddenChunks))),
             .query(.read(.volume(.parents))), .query(.read(.volume(.verdicts))),
             .query(.admin(.cell(.keyActivity))), .query(.admin(.cell(.keySecrets))),
-            .query(.admin(.cell(.encryption))):
+            .query(.admin(.cell(.encryption))), .query(.admin(.cell(.certificate))):
             true
         case .query: false
         }

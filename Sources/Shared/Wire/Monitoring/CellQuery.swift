@@ -37,6 +37,7 @@ package enum CellQuery: Hashable, Coded {
     /// The secrets of a live key, for an administrator who hands it out or a gateway.
     case keySecrets(UInt64)
     case encryption
+    case certificate(CertificateRequest)
 
     package func encode(into writer: inout ByteWriter) {
         switch self {
@@ -46,6 +47,7 @@ package enum CellQuery: Hashable, Coded {
         case .keyActivity(let keys): writer.put(tag: 32, keys)
         case .keySecrets(let id): writer.put(tag: 33, id)
         case .encryption: writer.write(34 as UInt8)
+        case .certificate(let request): writer.put(tag: 35, request)
         case .diagnostics: writer.write(1 as UInt8)
         case .grayFaults: writer.write(20 as UInt8)
         case .clients(let last): writer.put(tag: 2, last)
@@ -87,6 +89,7 @@ package enum CellQuery: Hashable, Coded {
         case 32: self = try .keyActivity(reader.get(atMost: ClientKey.bound))
         case 33: self = try .keySecrets(reader.get())
         case 34: self = .encryption
+        case 35: self = try .certificate(reader.get())
         case let tag: throw .invalid(field: "cell query", value: UInt64(tag))
         }
     }
@@ -116,6 +119,8 @@ package enum CellReply: Hashable, Coded {
     /// One for each cell key of the leader.
     case keySecrets([IssuedSecret])
     case encryption(EncryptionFacts)
+    /// A chain in DER; empty if the request is invalid.
+    case certificate([[UInt8]])
 
     /// The maximum number of servers in one page of the status.
     package static let statusPage = 1_024
@@ -137,7 +142,8 @@ package enum CellReply: Hashable, Coded {
             return .diagnostics(diagnostics)
         // These name only servers, keys, volumes and the labels of clients.
         case .grayFaults, .status, .summary, .sets, .faults, .archive, .space, .keyUse, .hosts,
-            .master, .orphans, .storage, .groups, .keyActivity, .keySecrets, .encryption:
+            .master, .orphans, .storage, .groups, .keyActivity, .keySecrets, .encryption,
+            .certificate:
             return self
         case .keys: return .keys([])
         }
@@ -173,6 +179,7 @@ package enum CellReply: Hashable, Coded {
         case .keyActivity(let uses): writer.put(tag: 32, uses)
         case .keySecrets(let secrets): writer.put(tag: 33, secrets)
         case .encryption(let facts): writer.put(tag: 34, facts)
+        case .certificate(let chain): writer.put(tag: 35, chain)
         }
     }
 
@@ -198,6 +205,7 @@ package enum CellReply: Hashable, Coded {
         case 32: self = try .keyActivity(reader.get(atMost: ClientKey.bound))
         case 33: self = try .keySecrets(reader.get(atMost: Hello.mostKeys))
         case 34: self = try .encryption(reader.get())
+        case 35: self = try .certificate(reader.get(atMost: Hello.mostKeys))
         case let tag: throw .invalid(field: "cell reply", value: UInt64(tag))
         }
     }

@@ -58,6 +58,7 @@ private let cellQueries: Table = [
         """
     ),
     ([.admin], "keys keyActivity"), ([.admin, .gateway], "key"), ([], "orphans"),
+    ([.gateway], "certificate"),
 ]
 
 private func encoded(_ value: some Coded) -> [UInt8] {

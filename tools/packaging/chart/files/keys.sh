@@ -22,7 +22,11 @@ provide() { # provide SECRET NAME PATH OPTION
         grep -q "^$2  *$3 " keys || fail "the cell has a key $2 for another path than $3"
         martlet key renew "$2" -o "$2.key" >/dev/null
     else
-        martlet key new "$2" --path "$3" "$4" -o "$2.key" >/dev/null
+        # The cell refuses a gateway's key with the status 9 until all servers are upgraded.
+        until martlet key new "$2" --path "$3" "$4" -o "$2.key" >/dev/null; do
+            [ $? = 9 ] || fail "cannot create the key $2"
+            sleep 10
+        done
     fi
     store "$1" "$2.key"
 }
@@ -50,4 +54,5 @@ until martlet key list --deadline 10 >/dev/null; do
 done
 provide "$CONTROLLER_SECRET" "${KEY_PREFIX:?}-controller" "${ROOT:?}" --manage-volumes
 provide "$NODE_SECRET" "$KEY_PREFIX-node" "$ROOT/volumes" --no-root-squash
+[ -z "${S3_SECRET:-}" ] || provide "$S3_SECRET" "$KEY_PREFIX-${S3_KEY:?}" "${S3_ROOT:?}" --gateway
 echo "all keys exist"

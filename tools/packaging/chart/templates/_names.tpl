@@ -34,7 +34,15 @@ labels: {{- include "martlet.labels" . | nindent 2 }}
 {{/* The name of the Secret of "cell", "controller", "node" or "s3". */}}
 {{- define "martlet.secret" -}}
 {{- $default := printf "%s-%s-key" (include "martlet.name" (first .)) (last .) -}}
+{{- if eq (last .) "s3" -}}
+{{- $default = printf "%s-s3-%s-key" (include "martlet.name" (first .)) (include "martlet.s3Root" (first .)) -}}
+{{- end -}}
 {{ get (first .).Values.keys (printf "%sSecret" (last .)) | default $default }}
+{{- end }}
+
+{{/* A key is for one directory, so each value of s3.root has its own key and Secret. */}}
+{{- define "martlet.s3Root" -}}
+{{ .Values.s3.root | sha256sum | trunc 8 }}
 {{- end }}
 
 {{/* The DNS name of the Service of "master", "chunkserver" or "s3". */}}

@@ -5,6 +5,10 @@ servers wait for the cell key, and the other keys need running servers.
 {{- if or .Values.cell.enabled .Values.keys.cellSecret -}}
 {{- $component := list . "keys" -}}
 {{- $name := printf "%s-keys" (include "martlet.name" .) -}}
+{{- $secrets := list "cell" "controller" "node" -}}
+{{- if and .Values.s3.enabled (not .Values.keys.s3Secret) -}}
+{{- $secrets = append $secrets "s3" -}}
+{{- end -}}
 apiVersion: v1
 kind: ServiceAccount
 metadata: {{- include "martlet.metadata" $component | nindent 2 }}
@@ -20,7 +24,7 @@ rules:
     resources: [secrets]
     verbs: [get]
     resourceNames:
-      {{- range list "cell" "controller" "node" }}
+      {{- range $secrets }}
       - {{ include "martlet.secret" (list $ .) | quote }}
       {{- end }}
 ---
@@ -58,8 +62,10 @@ spec:
             - {name: MARTLET_CELL, value: {{ include "martlet.masters" . | quote }}}
             - {name: CREATES_CELL, value: {{ .Values.cell.enabled | quote }}}
             - {name: ROOT, value: {{ .Values.root | quote }}}
+            - {name: S3_ROOT, value: {{ .Values.s3.root | quote }}}
+            - {name: S3_KEY, value: s3-{{ include "martlet.s3Root" . }}}
             - {name: KEY_PREFIX, value: {{ trimPrefix "/" .Values.root | replace "/" "-" | quote }}}
-            {{- range list "cell" "controller" "node" }}
+            {{- range $secrets }}
             - {name: {{ upper . }}_SECRET, value: {{ include "martlet.secret" (list $ .) | quote }}}
             {{- end }}
           securityContext: {{- include "martlet.confined" . | nindent 12 }}

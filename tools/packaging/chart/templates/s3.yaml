@@ -40,20 +40,6 @@ spec:
       terminationGracePeriodSeconds: 60
       securityContext: {{- include "martlet.user" . | nindent 8 }}
       {{- include "martlet.spread" $component | nindent 6 }}
-      {{- /* The directory of a client key exists. */}}
-      {{- if not .Values.keys.s3Secret }}
-      initContainers:
-        - name: root
-          {{- include "martlet.image" . | nindent 10 }}
-          command: [martlet, mkdir, -p, "--owner=martlet:martlet", --deadline=120, {{ $s3.root | quote }}]
-          env:
-            - {name: MARTLET_CELL, value: {{ include "martlet.masters" . | quote }}}
-            - {name: MARTLET_KEY, value: /etc/martlet/key}
-          securityContext: {{- include "martlet.confined" . | nindent 12 }}
-          resources: {{- toYaml $s3.resources | nindent 12 }}
-          volumeMounts:
-            - {name: key, mountPath: /etc/martlet, readOnly: true}
-      {{- end }}
       containers:
         - name: s3
           {{- include "martlet.image" . | nindent 10 }}
@@ -94,7 +80,7 @@ spec:
             {{- end }}
       volumes:
         - {name: scratch, emptyDir: {medium: Memory}}
-        {{- include "martlet.keyVolume" (list . (ternary "s3" "cell" (not (empty .Values.keys.s3Secret)))) | nindent 8 }}
+        {{- include "martlet.keyVolume" (list . "s3") | nindent 8 }}
         {{- with $s3.tlsSecret }}
         - name: tls
           secret: {secretName: {{ . | quote }}, defaultMode: 256}

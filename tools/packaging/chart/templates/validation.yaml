@@ -20,10 +20,6 @@
 {{- fail "the S3 gateways need a key: set keys.s3Secret or keys.cellSecret" -}}
 {{- end -}}
 
-{{- if and .Values.s3.enabled .Values.keys.s3Secret (not .Values.s3.tlsSecret) (not (has "--plain" .Values.s3.extraArgs)) -}}
-{{- fail "a client key cannot issue a certificate: with keys.s3Secret, set s3.tlsSecret, or add --plain to s3.extraArgs" -}}
-{{- end -}}
-
 {{- $rules := dict
   "goal" (list "^([1-7]|inherit)$" "from 1 to 7, or inherit")
   "files" (list "^([1-9][0-9]{1,8}|[1-3][0-9]{9}|[1-9][0-9]{0,8}[kKmMgG]|none)$" "a number from 10 on, such as 50000 or 50k, or none")

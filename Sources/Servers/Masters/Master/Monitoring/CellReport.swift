@@ -79,6 +79,8 @@ package struct CellReport {
         case .keyActivity(let ids):
             .keyActivity(ids.compactMap { leader.keys.lastUse(of: $0, metadata) })
         case .encryption: .encryption(encryption)
+        case .certificate(let request):
+            .certificate(local.resources.surroundings.certify(request))
         case .diagnostics: .diagnostics(diagnostics)
         case .grayFaults: .grayFaults(grayFaults)
         case .hosts: .hosts(hosts)

@@ -24,6 +24,7 @@ extension CellQuery {
         case .keys, .keyActivity: [.admin]
         // `CellReport` limits the replies to the keys that the holder may obtain.
         case .key, .keySecrets: [.admin, .gateway]
+        case .certificate: [.gateway]
         case .orphans: []
         }
     }
