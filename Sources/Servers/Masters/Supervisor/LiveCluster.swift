@@ -42,8 +42,8 @@ package struct LiveCluster: Sendable {
     var orders = OrderQueue()
     var deletions = DeletionGate()
     var notices = PermitNotices()
-    /// The sets for which writers wait, with the time and the answer of the last query (C41).
-    var starved: [SetID: (asked: Instant, seconds: UInt32)] = [:]
+    /// The sets for which writers wait, or have waited recently (C41).
+    var starved: [SetID: Starvation] = [:]
     /// The conditions as of the last round.
     var conditions = CellConditions()
 

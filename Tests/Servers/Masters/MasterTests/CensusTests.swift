@@ -159,6 +159,25 @@ extension MasterGroup {
         #expect(group.wholeMap().allSatisfy { $0.configuration.members.count == 3 })
     }
 
+    @Test("A replica that fills each disk does not go round, so its writer gets an answer (C41)")
+    func fullMemberStops() throws {
+        let group = MasterGroup(masters: 1, servers: 4)
+        group.run(milliseconds: 11_000)
+        group.store(1 << 20)
+        let set = try #require(group.wholeMap().first).id
+        var answers: [MetadataReply?] = []
+        for _ in 0..<4 {
+            let members = group.wholeMap().first { $0.id == set }?.configuration.members ?? []
+            for index in group.servers.indices {
+                group.servers[index].refusesData = members.contains(group.servers[index].disk)
+            }
+            group.run(milliseconds: 1_500)
+            answers.append(group.query(.read(.volume(.spaceWaitIn(set)))))
+            group.run(milliseconds: 3_000)
+        }
+        #expect(answers == [300, 0, 0, 0].map { .volume(.spaceWait(seconds: $0)) })
+    }
+
     @Test("The leader moves a misplaced replica to a new host by itself, and only one (C33)")
     func misplacedReplicaMoves() throws {
         let group = MasterGroup(masters: 1, servers: 4)

@@ -19,6 +19,15 @@ extension SetState {
     }
 }
 
+struct Starvation: Sendable {
+    /// The time and the answer of a writer's last query.
+    fileprivate var asked = Instant.zero
+    fileprivate var seconds: UInt32 = 0
+    /// When each disk was last a member during a query. A disk that a replica fills has room again
+    /// once that has left, so the replica could otherwise go round for ever.
+    fileprivate var members: [DiskID: Instant] = [:]
+}
+
 extension LiveCluster {
     /// How long a writer waits for the report of a full disk, and for the move of its replica.
     private static let spaceWait: (report: UInt32, move: UInt32) = (3, 300)
@@ -27,9 +36,14 @@ extension LiveCluster {
 
     mutating func makeRoom(in set: SetID, _ context: MasterContext) -> UInt32 {
         guard let state = sets.state(of: set, context), !state.record.isColumn else { return 0 }
-        starved = starved.filter { context.now - $0.value.asked < Self.askingTerm }
-        var seconds = starved[set]?.seconds ?? 0
-        starved[set] = (context.now, seconds)
+        let (now, memory) = (context.now, Interval.seconds(Int64(Self.spaceWait.move)))
+        var wait = starved[set] ?? Starvation()
+        if starved[set] == nil { starved = starved.filter { now - $0.value.asked < memory } }
+        var seconds = now - wait.asked < Self.askingTerm ? wait.seconds : 0
+        wait.members = wait.members.filter { now - $0.value < memory }
+        for member in state.configuration.members { wait.members[member] = now }
+        wait.asked = now
+        starved[set] = wait
         reviews.add(set, isUrgent: true)
         // Without a full member, either its report is late, or it has moved since the refusal.
         if !fullMembers(of: state, context).isEmpty {
@@ -45,12 +59,15 @@ extension LiveCluster {
 
     /// Empty unless a writer waits for the set.
     private func fullMembers(of state: SetState, _ context: MasterContext) -> [DiskID] {
-        guard !starved.isEmpty, let asked = starved[state.id]?.asked,
-            context.now - asked < Self.askingTerm
-        else { return [] }
+        guard wait(for: state, context) != nil else { return [] }
         return state.configuration.members.filter {
             context.disk($0).map(servers.refusesData) == true
         }
+    }
+
+    private func wait(for state: SetState, _ context: MasterContext) -> Starvation? {
+        guard !starved.isEmpty, let wait = starved[state.id] else { return nil }
+        return context.now - wait.asked < Self.askingTerm ? wait : nil
     }
 
     private func hasRoom(on disk: ClusterView.Disk, for state: SetState, _ context: MasterContext)
@@ -59,6 +76,7 @@ extension LiveCluster {
         disk.has(state.record.medium) && disk.usedPercent < Limits.nearlyFullPercent
             && views.cell.obstacle(disk.id) == nil && !state.configuration.members.contains(disk.id)
             && disk.hasRoom(for: state.storedBytes(context))
+            && wait(for: state, context)?.members[disk.id] == nil
     }
 
     /// A full, foreign or misplaced member that a better disk could replace, or is about to.
