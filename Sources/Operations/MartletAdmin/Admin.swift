@@ -164,7 +164,19 @@ package struct Admin: SetSource, Sendable {
         return hosts
     }
 
-    func diagnostics() throws(MartletError) -> CellDiagnostics {
+    /// Whether the upgrade of the cell is complete.
+    package func isUpgraded() throws(MartletError) -> Bool {
+        try request("the cell's format") { () throws(FileError) in
+            try fileSystem.masters.isUpgraded(Deadline(fileSystem.timeout, cancellation))
+        }
+    }
+
+    /// Whether a server accepts both the old and the new cell key.
+    package func isRotating() throws(MartletError) -> Bool {
+        try diagnostics().rotation != KeyRotation()
+    }
+
+    private func diagnostics() throws(MartletError) -> CellDiagnostics {
         guard case .diagnostics(var diagnostics) = try reply(to: .diagnostics) else {
             throw MartletError(file: .io, "diagnostics")
         }

@@ -53,7 +53,7 @@ import Testing
                 url=$(m web --key watch.key | head -1)
                 header="Authorization: Bearer ${url#*#}"
                 get() { curl -s -o out -w %{http_code} -H "$header" "${url%#*}$1"; }
-                test "$(get api/status)" = 200; test "$(get api/list?%2Fhome)" = 502
+                test "$(get api/status)" = 200; test "$(get api/list?%2Fhome)" = 403
                 test "$(grep -c secret out)" = 0
                 m key revoke watch
                 for _ in $(seq 50); do [[ $(get api/status) == 401 ]] && break; sleep 0.1; done

@@ -58,13 +58,6 @@ package struct EncryptionStatus {
 }
 
 extension Admin {
-    /// Whether the upgrade of the cell is complete.
-    package func isUpgraded() throws(MartletError) -> Bool {
-        try request("the cell's format") { () throws(FileError) in
-            try fileSystem.masters.isUpgraded(Deadline(fileSystem.timeout, cancellation))
-        }
-    }
-
     /// Nil until the upgrade of the cell is complete.
     package func encryption() throws(MartletError) -> EncryptionStatus? {
         guard try isUpgraded() else { return nil }
@@ -72,11 +65,6 @@ extension Admin {
             throw MartletError(file: .io, "encryption")
         }
         return EncryptionStatus(facts)
-    }
-
-    /// Whether a server accepts both the old and the new cell key.
-    package func isRotating() throws(MartletError) -> Bool {
-        try diagnostics().rotation != KeyRotation()
     }
 
     /// Keeps a key file without the cell's storage key from being passed on.

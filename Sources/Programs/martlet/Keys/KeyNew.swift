@@ -120,6 +120,12 @@ struct KeyNew: ParsableCommand {
         let wanted = try user.map { try ClientKey.Account($0, of: "--user") }
         let admin = try cell.admin("key new")
         defer { admin.close() }
+        let isUpgraded = try admin.isUpgraded()
+        guard isUpgraded || wanted == nil && role.rule != .safeDefaults else {
+            throw MartletError(
+                .refusedAsUnsafe,
+                "such a key needs the upgrade of all servers to be finished (martlet health)")
+        }
         let directory = try attempt(path) { () throws(FileError) in
             try admin.fileSystem.resolve(path, followLast: true)
         }
@@ -130,7 +136,7 @@ struct KeyNew: ParsableCommand {
             id: .random(in: 1 ... .max), name: name, root: directory.inode, path: path,
             isReadOnly: readOnly, squashesRoot: !noRootSquash, role: role,
             until: try admin.end(after: time), owner: owner,
-            account: try account(wanted, owner, admin))
+            account: wanted ?? account(of: owner, isUpgraded: isUpgraded))
         try admin.checkIssue(of: key)
         let file = output ?? "\(name).key"
         guard !LocalFile.exists(file) else {
@@ -157,18 +163,9 @@ struct KeyNew: ParsableCommand {
     }
 
     /// An access key acts as its owner, unless it may act as root or the upgrade is unfinished.
-    private func account(_ wanted: ClientKey.Account?, _ owner: ClientKey.Owner?, _ admin: Admin)
-        throws(MartletError) -> ClientKey.Account?
-    {
-        let isNew = wanted != nil || role.rule == .safeDefaults
-        guard isNew || owner != nil && role == .files && !noRootSquash else { return nil }
-        guard try admin.isUpgraded() else {
-            guard isNew else { return nil }
-            throw MartletError(
-                .refusedAsUnsafe,
-                "such a key needs the upgrade of all servers to be finished (martlet health)")
-        }
-        return wanted ?? owner.map { ClientKey.Account(user: $0.user, groups: [$0.group]) }
+    private func account(of owner: ClientKey.Owner?, isUpgraded: Bool) -> ClientKey.Account? {
+        guard let owner, isUpgraded, role == .files, !noRootSquash else { return nil }
+        return ClientKey.Account(user: owner.user, groups: [owner.group])
     }
 
     private func s3Owner() throws(MartletError) -> ClientKey.Owner? {

@@ -105,7 +105,8 @@ final class WebPages: Sendable {
             if body.count <= size { return WebReply(type: "application/json", body: body) }
         } catch {
             if error.status != .interrupted {
-                return WebReply(status: 502, "martlet: \(error.message)".printable + "\n")
+                let text = "martlet: \(error.message)".printable + "\n"
+                return WebReply(status: error.status == .denied ? 403 : 502, text)
             }
         }
         return WebReply(status: 504, "the query exceeded the time or size limit")
