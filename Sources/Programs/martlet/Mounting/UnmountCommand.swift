@@ -46,7 +46,13 @@ struct Unmount: ParsableCommand {
         if alone {
             // This process can outlast its parent, whose caller may wait for the end of its output.
             for output in [STDOUT_FILENO, STDERR_FILENO] { close(output) }
-            _exit(point.unmount(lazy ? .lazily : .wholly))
+            var result = point.unmount(lazy ? .lazily : .wholly)
+            // Any look at the mount point, also by the next `mount`, makes it busy for a moment.
+            for _ in 0..<20 where result == EBUSY && !lazy {
+                usleep(10_000)
+                result = point.unmount(.wholly)
+            }
+            _exit(result)
         }
         guard let entry = point.entry, entry.isMartlet else {
             throw MartletError(.notFound, Self.absence(at: point))
