@@ -8,7 +8,9 @@ import errno
 import os
 import re
 import signal
+import subprocess
 import sys
+import tempfile
 from contextlib import suppress
 
 from support import (
@@ -100,13 +102,28 @@ def handles(how, mount, file, place):
         print(os.stat(f).st_size if how == "open" else os.readlink(f"/proc/self/fd/{f}"))
 
 
+def open_request_count(mount):
+    """A descriptor of the file in which the kernel counts the mount's unanswered requests."""
+    device = os.stat(mount).st_dev
+    connection = os.major(device) << 20 | os.minor(device)
+    with tempfile.TemporaryDirectory() as control:
+        subprocess.run(["mount", "-t", "fusectl", "fusectl", control], check=True)
+        try:
+            return os.open(f"{control}/{connection}/waiting", os.O_RDONLY)
+        finally:
+            subprocess.run(["umount", "--lazy", control], check=True)
+
+
 def removed_handles(mount):
     """The handle of a removed file is stale at once."""
     c, root = ctypes.CDLL(None, use_errno=True), os.open(mount, os.O_RDONLY)
+    requests = open_request_count(mount)
     os.mkdir(f"{mount}/removed")
     for number in range(20):
         path, handle = f"{mount}/removed/{number}", ctypes.create_string_buffer(b"\x80", 136)
         put(path)
+        # close(2) returns before the release, until which the kernel has the file open.
+        eventually("the file is released", lambda: int(get(f"/proc/self/fd/{requests}")) == 0)
         assert not c.name_to_handle_at(-100, path.encode(), handle, (ctypes.c_int * 1)(), 0)
         os.unlink(path)
         assert c.open_by_handle_at(root, handle, os.O_RDONLY) < 0, f"{path} was opened"
