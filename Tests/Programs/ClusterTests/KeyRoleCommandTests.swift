@@ -47,6 +47,8 @@ import Testing
                 try cell.expect("m " + command, 7, text)
             }
             try cell.expect("m key new all", 2, "say what the key is for")
+            try cell.expect("m key new all --s3 1:1 --no-root-squash", 2, "say what the key is for")
+            try cell.shell("m key new whole --s3 1:1; m key list | grep 'whole .* all as 1:1'")
             try cell.expect("m key new x --monitor --path /home", 2, "cannot be combined")
             try cell.shell(
                 """

@@ -91,7 +91,7 @@ struct KeyNew: ParsableCommand {
         guard path != nil || role == .files || role.observesCell || role == .backup else {
             throw ValidationError("\(role.option) needs --path DIR")
         }
-        guard path != nil || user != nil || role != .files else {
+        guard path != nil || user != nil || role != .files || s3 != nil && !noRootSquash else {
             throw ValidationError(
                 "say what the key is for: --user USER, --path DIR, --monitor, --backup or --admin. "
                     + "With --path / alone, its holder can read the files of every user")
@@ -121,7 +121,8 @@ struct KeyNew: ParsableCommand {
         let admin = try cell.admin("key new")
         defer { admin.close() }
         let isUpgraded = try admin.isUpgraded()
-        guard isUpgraded || wanted == nil && role.rule != .safeDefaults else {
+        // Without an account, an access key that names no path would reach all files as any user.
+        guard isUpgraded || wanted == nil && role.rule != .safeDefaults && self.path != nil else {
             throw MartletError(
                 .refusedAsUnsafe,
                 "such a key needs the upgrade of all servers to be finished (martlet health)")
