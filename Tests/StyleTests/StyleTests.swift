@@ -273,14 +273,14 @@ func noSleeps() {
 func rules() {
     let stated = Set(
         (Repository.file("docs/internals/RULES.md")?.lines ?? []).compactMap { line in
-            line.firstMatch(of: /^- \*\*([SMCKTAVGEL][0-9]+)\*\*/).map { String($0.1) }
+            line.firstMatch(of: /^- \*\*([SMCKTAVGELQH][0-9]+)\*\*/).map { String($0.1) }
         })
     #expect(stated.count > 50)
     var violations: [String] = []
     for file in Repository.sources {
         for (number, comment) in file.comments.enumerated()
         where comment.contains(where: \.isNumber) {
-            for match in comment.matches(of: /\b[SMCKTAVGEL][0-9]{1,2}\b/)
+            for match in comment.matches(of: /\b[SMCKTAVGELQH][0-9]{1,2}\b/)
             where !stated.contains(String(match.0)) {
                 violations.append("\(file.path):\(number + 1): \(match.0)")
             }

@@ -69,6 +69,7 @@ package final class FileEditor: Sendable {
                 deadline)
         }
         defer { data.gate.end(turn) }
+        if turn.isInVolume, !isMapped { noteWriter(of: node) }
         // No other client can append to a delegated file.
         let home = appends ? grants.pin(node.inode) : nil
         if appends, home == nil {
@@ -88,6 +89,12 @@ package final class FileEditor: Sendable {
         let written = try data.writer.write(
             bytes, to: node, at: start, modified, defersFills: !turn.precedesDrain, deadline)
         return (written, start)
+    }
+
+    /// Makes the caller the author of the file's next size and mtime (H1).
+    package func noteWriter(of node: OpenInode) {
+        guard let author = metadata.masters.author?() else { return }
+        node.note { $0.writes.author = author }
     }
 
     /// Takes the turn for a write that may leave a gap or overwrite stored content.

@@ -73,6 +73,7 @@ extension FileEditor {
         let node = file.node
         let turn = try data.gate.begin(node, .upTo(size), deadline)
         defer { data.gate.end(turn) }
+        if turn.isInVolume { noteWriter(of: node) }
         try prepareGap(in: node, upTo: size, deadline)
         while node.size < size {
             try data.flusher.settle(node, deadline)

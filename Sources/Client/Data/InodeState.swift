@@ -315,9 +315,10 @@ struct InodeState {
             settlement = Settlement(ofNothingAt: date(now))
         }
         guard let settlement else { return nil }
-        let end = FileEnd(
+        var end = FileEnd(
             inode: inode, end: max(settlement.end, least), truncation: map.truncation,
             modified: settlement.modified, isSparse: writes.isSparse)
+        end.writer = writes.author
         writes.noteCommit(end)
         return (settlement, end)
     }

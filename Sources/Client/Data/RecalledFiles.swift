@@ -23,7 +23,10 @@ package struct RecalledFiles: OpenFiles {
                 inode: inode, volume: $0.label.volume, hasWriter: $0.handles.writers > 0,
                 isBusy: !$0.buffer.isClean || $0.writes.isWriting,
                 oldestWrite: $0.buffer.oldestWrite,
-                isRegistered: $0.handles.opens > 0)
+                isRegistered: $0.handles.opens > 0, owners: $0.attributes.owners,
+                growth: $0.size - $0.attributes.size,
+                kept: $0.isRemoved && !$0.isNameless && $0.handles.users > 0
+                    ? $0.attributes.usage : .zero)
         }
     }
     package func awaitLastWriter(of inode: InodeID, until end: Instant) {

@@ -1,5 +1,5 @@
 // Admits the calls that change the content of files: each gets the write lease of the file's
-// volume, the allowance for its growth, and a thawed file (V1, V3, V8).
+// volume, the allowance and its owners' room for its growth, and a thawed file (V1, V3, V8, Q3).
 //
 // Invariants:
 //  1. A call passes the gate before it takes the file's turn or the right to append. A drain
@@ -35,6 +35,7 @@ final class WriteGate: Sendable {
         fileprivate let pass: WritePass
         fileprivate let size: UInt64
 
+        var isInVolume: Bool { pass.volume != .none }
         var precedesDrain: Bool { pass.precedesDrain }
     }
 
@@ -55,10 +56,9 @@ final class WriteGate: Sendable {
         _ deadline: Deadline
     ) throws(FileError) -> Turn {
         while true {
-            let (label, known) = node.inspect { ($0.label, $0.size) }
-            guard let pass = try enter(label, of: node, growth.bytes(from: known), deadline) else {
-                continue
-            }
+            let (label, known, owners) = node.inspect { ($0.label, $0.size, $0.attributes.owners) }
+            guard let pass = try enter(label, of: node, growth.bytes(from: known), owners, deadline)
+            else { continue }
             do throws(FileError) {
                 if thaws, pass.barrier > .none {
                     let chunk = writes ? growth.lastChunk(from: known) : nil
@@ -123,7 +123,7 @@ final class WriteGate: Sendable {
             let pass: WritePass?
             do throws(FileError) {
                 let bytes = Growth.upTo(size).bytes(from: found.size)
-                pass = try grants.enter(label, bytes: bytes, deadline)
+                pass = try grants.enter(label, bytes: bytes, of: found.owners, deadline)
             } catch {
                 guard error == .notFound else { throw error }
                 removed = found.volume
@@ -152,11 +152,14 @@ final class WriteGate: Sendable {
 
     /// Returns nil if the file has a new label.
     private func enter(
-        _ label: VolumeLabel, of node: OpenInode, _ bytes: UInt64, _ deadline: Deadline
+        _ label: VolumeLabel, of node: OpenInode, _ bytes: UInt64, _ owners: FileOwners,
+        _ deadline: Deadline
     ) throws(FileError) -> WritePass? {
         var isRemoved = false
         do throws(FileError) {
-            if let pass = try grants.enter(label, bytes: bytes, deadline) { return pass }
+            if let pass = try grants.enter(label, bytes: bytes, of: owners, deadline) {
+                return pass
+            }
         } catch {
             guard error == .notFound else { throw error }
             isRemoved = true

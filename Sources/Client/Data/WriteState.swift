@@ -21,6 +21,8 @@ struct WriteState {
     private var firstOverwrite: UInt64?
     /// An open of this client has created the file, and no `close` or sync has followed (K46).
     var isNew = false
+    /// Who has written last, if the file is in a volume.
+    var author: Author?
     /// This client emptied the file. The new content is sent as soon as its last writer closes, so
     /// that a crash is unlikely to lose both the old and the new content.
     private(set) var isEmptied = false

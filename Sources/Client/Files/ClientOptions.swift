@@ -3,6 +3,7 @@
 package import Base
 package import ClientData
 package import ClientSessions
+import Platform
 
 package struct ClientOptions: Sendable {
     /// Names the session in the cell's status, at most 300 bytes.
@@ -20,6 +21,8 @@ package struct ClientOptions: Sendable {
     /// Whether the client requests directory delegations and journals its changes (K1).
     package var usesJournal: Bool
     package var accessRule: AccessRule
+    /// Names the caller that the current thread serves (H1). By default, that is this process.
+    package var author: Author.Source?
     /// Where a mount keeps the state that its successor needs.
     package var recovery: RecoveryLog?
     /// Receives each new list of masters, one call at a time. It must not block.
@@ -36,5 +39,11 @@ package struct ClientOptions: Sendable {
         fileDeadline = deadline
         self.usesJournal = usesJournal
         self.accessRule = accessRule
+    }
+
+    var withAuthor: ClientOptions {
+        var options = self
+        options.author = author ?? { .thisProcess }
+        return options
     }
 }

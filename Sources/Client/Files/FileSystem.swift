@@ -53,7 +53,7 @@ package final class FileSystem: Sendable {
     /// Creates a client. It has no connection until `connect`.
     package convenience init(target: CellTarget, options: ClientOptions) {
         self.init(
-            masters: target.masters, options: options,
+            masters: target.masters, options: options.withAuthor,
             connector: Dialer(clientOf: target.cell, target.keys))
     }
     /// The same, for a process that must survive a failure to start a thread.
@@ -61,7 +61,7 @@ package final class FileSystem: Sendable {
         throws(ClientError)
     {
         self.init(
-            masters: target.masters, options: options,
+            masters: target.masters, options: options.withAuthor,
             connector: try Dialer.start(clientOf: target.cell, target.keys))
     }
     /// Creates a client that connects through `connector`, as the simulator does.
@@ -69,8 +69,7 @@ package final class FileSystem: Sendable {
         precondition(!masters.isEmpty, "a cell without masters")
         let masters = MasterSession(
             masters: masters, label: options.label, recovery: options.recovery,
-            connector: connector,
-            didLearn: options.didLearnMasters)
+            author: options.author, connector: connector, didLearn: options.didLearnMasters)
         let memory =
             options.memory
             ?? ClientMemory(

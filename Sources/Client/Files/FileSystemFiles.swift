@@ -132,6 +132,8 @@ extension FileSystem {
     {
         let (file, shown) = table.open(version, counter, options, make: prefetcher.node)
         if file.isLocal, options.write { reporter.demandSpace() }
+        // The kernel does not say who has written to a mapping.
+        if options.read, options.write, shown.volume != .none { editor.noteWriter(of: file.node) }
         return (file, shown)
     }
 
@@ -237,6 +239,12 @@ extension FileSystem {
             } else if grants.holds(.openEnd(isLonger: false), on: inode) {
                 _ = try data.flusher.extend(node, deadline)
             }
+        }
+        // The masters check the new owner's quota against the size that they know (Q3).
+        if changes.namesOwner, let node = table.node(inode), !grants.holds(.delegation, on: inode),
+            grants.limitsOwners(in: node.attributes.volume)
+        {
+            try data.flusher.settle(node, deadline)
         }
         if case .at? = changes.modified { try recalls.releaseFile(inode, deadline) }
         if changes.accessed != nil { accesses.forget(inode) }

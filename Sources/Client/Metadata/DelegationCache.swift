@@ -50,8 +50,13 @@ final class DelegationCache: Sendable {
     /// Whether the client uses delegations.
     let isEnabled: Bool
     private let writeLeases: WriteLeases
+    private let quotas: OwnerQuotas
 
-    init(masters: MasterSession, names: NameHints, writeLeases: WriteLeases, isEnabled: Bool) {
+    init(
+        masters: MasterSession, names: NameHints, writeLeases: WriteLeases, quotas: OwnerQuotas,
+        isEnabled: Bool
+    ) {
+        self.quotas = quotas
         let records = masters.recovery.map { JournalRecords($0, names) }
         state = Monitor(State(records: records), rank: .table)
         self.masters = masters
@@ -101,16 +106,16 @@ final class DelegationCache: Sendable {
     // MARK: Changes
 
     /// Makes a change locally. Returns nil if the masters must make it; with `returnsDelegation`,
-    /// the affected directories are then returned. Errors: those of the change, interrupted,
-    /// timedOut.
+    /// the affected directories are then returned. The author is the caller, unless `writer` is
+    /// given. Errors: those of the change, quota, interrupted, timedOut.
     func make(
         _ change: Change, _ deadline: Deadline, returnsDelegation: Bool = true,
-        isRecoverable: Bool = false
+        isRecoverable: Bool = false, writer: Author? = nil
     ) throws(FileError) -> Outcome? {
         guard isEnabled else { return nil }
         var pass: WritePass?
         defer { if let pass { writeLeases.leave(pass) } }
-        var (made, missing) = try apply(change, deadline, isRecoverable, hasPass: false)
+        var (made, missing) = try apply(change, deadline, isRecoverable, writer, hasPass: false)
         while let need = missing, need.kind != .optional {
             if let old = exchange(&pass, with: nil) { writeLeases.leave(old) }
             do throws(FileError) {
@@ -120,7 +125,8 @@ final class DelegationCache: Sendable {
                 guard error == .notFound else { throw error }
                 break
             }
-            (made, missing) = try apply(change, deadline, isRecoverable, hasPass: pass != nil)
+            (made, missing) = try apply(
+                change, deadline, isRecoverable, writer, hasPass: pass != nil)
         }
         switch made {
         case .done(.failed(let error)): throw error
@@ -135,10 +141,18 @@ final class DelegationCache: Sendable {
     }
     /// Applies a change to the core, or returns the write lease that is missing for that.
     private func apply(
-        _ change: Change, _ deadline: Deadline, _ isRecoverable: Bool, hasPass: Bool
+        _ change: Change, _ deadline: Deadline, _ isRecoverable: Bool, _ writer: Author?,
+        hasPass: Bool
     ) throws(FileError) -> (Local<Outcome>, LeaseNeed?) {
         let (date, start) = (masters.writeTime(), BootClock.now())
         let key = masters.ownKey
+        var (author, buffered) = (writer, 0 as UInt64)
+        if writeLeases.isUsed, change.hasAuthor {
+            author = writer ?? masters.author?()
+            if case .setAttributes(let inode, let new) = change, new.namesOwner {
+                buffered = quotas.bufferedGrowth(of: inode)
+            }
+        }
         return try state.wait(deadline) { state -> (Local<Outcome>, LeaseNeed?)? in
             let now = BootClock.now()
             let time = date + (now - start)
@@ -147,16 +161,23 @@ final class DelegationCache: Sendable {
             else { return (.masters, nil) }
             // Wait for the next renewal: the journal of an expired session would be lost.
             guard session.hasLease(at: now) else { return nil }
-            let need = state.core.leaseNeed(of: change)
+            var need = state.core.leaseNeed(of: change)
+            need?.charge.usage.bytes += buffered
             let terms = need.flatMap { writeLeases.admit($0, in: session, hasPass: hasPass) }
             if need != nil, terms == nil { return (.masters, need) }
+            let tenure = need?.charge.isEmpty == false ? terms?.tenure : nil
+            if let need, let tenure, !quotas.fits(need.charge, in: tenure, now: now) {
+                return (.masters, need)
+            }
             state.core.placesAhead = !state.writesBack && session.isUpgraded
             let made = state.core.make(
-                change, at: time, now: now, isRecoverable: isRecoverable, terms: terms)
+                change, at: time, now: now, isRecoverable: isRecoverable, terms: terms,
+                by: need == nil ? nil : author)
             if case .later = made { return nil }
             state.records?.noteChanges(in: state.core)
             if let need, case .done(let outcome) = made, outcome.isSuccess {
                 writeLeases.spend(need)
+                if tenure != nil { quotas.add(need.charge, now: now) }
             }
             return (made, nil)
         }
@@ -170,10 +191,27 @@ final class DelegationCache: Sendable {
         }
         // A conversion recalls the directories whose labels it changes.
         let label = VolumeLabel(volume: need.volume, epoch: writeLeases.epoch)
-        return try enterVolume(label, need: VolumeUsage(files: need.files), deadline)
+        let pass = try enterVolume(
+            label, need: VolumeUsage(files: need.files), need.charge, deadline)
+        // `apply` takes the room together with the change.
+        if let pass, !pass.charge.isEmpty { quotas.end(pass.charge, used: .zero) }
+        return pass
     }
-    /// Like `WriteLeases.enter`. Removals in the journal count before a quota is reported (V8).
-    func enterVolume(_ label: VolumeLabel, need: VolumeUsage, _ deadline: Deadline)
+    /// Like `WriteLeases.enter`, and also reserves the room of the owners (Q3).
+    func enterVolume(
+        _ label: VolumeLabel, need: VolumeUsage, _ charge: OwnerCharge, _ deadline: Deadline
+    ) throws(FileError) -> WritePass? {
+        while true {
+            guard var pass = try enterVolume(label, need: need, deadline) else { return nil }
+            guard let tenure = pass.tenure, !charge.isEmpty else { return pass }
+            pass.charge = charge
+            if quotas.begin(charge, in: tenure) { return pass }
+            writeLeases.leave(pass, unused: pass.bytes)
+            try quotas.obtain(charge, in: tenure, deadline)
+        }
+    }
+    /// Removals in the journal count before a quota is reported (V8).
+    private func enterVolume(_ label: VolumeLabel, need: VolumeUsage, _ deadline: Deadline)
         throws(FileError) -> WritePass?
     {
         do throws(FileError) {

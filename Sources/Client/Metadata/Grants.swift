@@ -8,6 +8,7 @@
 //   shared      announced overwrite of a file (K50)       Overwrites
 //               lease of a directory (K17, K11)           LeaseCache
 //   budget      write lease of a volume (V1, V8)          WriteLeases
+//               room of a user or a group (Q3)            OwnerQuotas
 //
 // Every right ends with its session.
 
@@ -35,12 +36,15 @@ package final class Grants: Sendable {
     let overwrites = Overwrites()
     let leases: LeaseCache
     let writeLeases: WriteLeases
+    let quotas: OwnerQuotas
     let policy = Locked(GrantPolicy())
 
     init(masters: MasterSession, names: NameHints, hasJournal: Bool) {
         writeLeases = WriteLeases(masters: masters)
+        quotas = OwnerQuotas(masters: masters)
         delegations = DelegationCache(
-            masters: masters, names: names, writeLeases: writeLeases, isEnabled: hasJournal)
+            masters: masters, names: names, writeLeases: writeLeases, quotas: quotas,
+            isEnabled: hasJournal)
         locks = HeldLocks(recovery: masters.recovery)
         leases = LeaseCache(masters: masters)
     }
@@ -99,8 +103,10 @@ package final class Grants: Sendable {
     )
         throws(FileError) -> FileEndOutcome?
     {
-        let change = Change.extend([end], numbers: numbers)
-        let outcome = try delegations.make(change, deadline, isRecoverable: isSynced)
+        var end = end
+        let writer = end.writer.take()
+        let outcome = try delegations.make(
+            .extend([end], numbers: numbers), deadline, isRecoverable: isSynced, writer: writer)
         return if case .extended(let outcomes)? = outcome { outcomes.first } else { nil }
     }
 
@@ -165,13 +171,16 @@ package final class Grants: Sendable {
     /// Begins a call that may extend a file by `bytes`. `leave` must follow. Returns nil if the
     /// label is outdated. Errors: quota, readOnly (a mirror), notFound (the volume is removed),
     /// interrupted, timedOut.
-    package func enter(_ label: VolumeLabel, bytes: UInt64, _ deadline: Deadline) throws(FileError)
-        -> WritePass?
-    {
-        try delegations.enterVolume(label, need: VolumeUsage(bytes: bytes), deadline)
+    package func enter(
+        _ label: VolumeLabel, bytes: UInt64, of owners: FileOwners, _ deadline: Deadline
+    ) throws(FileError) -> WritePass? {
+        let need = VolumeUsage(bytes: bytes)
+        return try delegations.enterVolume(
+            label, need: need, OwnerCharge(need, to: owners), deadline)
     }
     /// Ends a call, and returns the `unused` bytes to the allowance.
     package func leave(_ pass: WritePass, unused: UInt64 = 0) {
+        if !pass.charge.isEmpty { quotas.end(pass.charge, used: .init(bytes: pass.bytes - unused)) }
         writeLeases.leave(pass, unused: unused)
     }
 
@@ -180,6 +189,8 @@ package final class Grants: Sendable {
     package func hold(_ volume: VolumeID, _ deadline: Deadline) throws(FileError) -> BarrierNumber {
         try writeLeases.hold(volume, deadline)
     }
+    /// Whether this client has a lease in a volume where users or groups have quotas.
+    package func limitsOwners(in volume: VolumeID) -> Bool { writeLeases.limitsOwners(in: volume) }
     /// Whether this client has a lease whose allowance of files is limited.
     package func limitsFiles(in volume: VolumeID) -> Bool { writeLeases.limitsFiles(in: volume) }
 }

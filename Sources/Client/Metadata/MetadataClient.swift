@@ -126,6 +126,9 @@ package final class MetadataClient: Sendable {
             }
         }
         if case .annotated(_, let notes) = reply { parent = notes.parent }
+        if grants.writeLeases.isUsed, let outcome = try? reply.annotatedOutcome().outcome {
+            grants.quotas.note(change, outcome)
+        }
         return reply
     }
 

@@ -17,11 +17,17 @@ package struct FileUse {
     let oldestWrite: Instant?
     /// The leader counts an open of the file.
     let isRegistered: Bool
+    let owners: FileOwners
+    /// The bytes by which unsettled writes extend the file.
+    let growth: UInt64
+    /// What the file takes of the quotas if it is removed and only handles keep it.
+    let kept: VolumeUsage
 
     package init(
         inode: InodeID, volume: VolumeID, hasWriter: Bool, isBusy: Bool, oldestWrite: Instant?,
-        isRegistered: Bool
+        isRegistered: Bool, owners: FileOwners, growth: UInt64, kept: VolumeUsage
     ) {
+        (self.owners, self.growth, self.kept) = (owners, growth, kept)
         (self.inode, self.volume, self.hasWriter) = (inode, volume, hasWriter)
         (self.isBusy, self.oldestWrite, self.isRegistered) = (isBusy, oldestWrite, isRegistered)
     }

@@ -28,6 +28,10 @@ package final class Recalls: Sendable {
 
     /// Starts the threads that return rights, and the one that sends the journal.
     package func start(in threads: BackgroundThreads) {
+        let buffers = OwnerQuotas.Buffers(files: files) { [metadata] (deadline) throws(FileError) in
+            try metadata.commitJournal(.all, deadline)
+        }
+        grants.quotas.buffers.withLock { $0 = buffers }
         threads.start("volume-release") { [self] in volumes.run() }
         if metadata.hasJournal {
             threads.start("journal") { [self] in grants.delegations.runJournal(reportingTo: files) }
@@ -50,6 +54,7 @@ package final class Recalls: Sendable {
     /// which case it has returned the write leases. The other rights end with the session.
     package func stop(areWritesSettled: Bool, _ deadline: Deadline) -> Bool {
         ending.cancel()
+        grants.quotas.buffers.withLock { $0 = nil }
         held.close()
         volumes.close()
         grants.fileDelegations.close()
@@ -70,6 +75,11 @@ package final class Recalls: Sendable {
     package func abandonJournal() { grants.delegations.resume(in: nil, files) }
 
     // MARK: Releases without a recall
+
+    /// Tells the masters of every change whose `close` or sync has returned (Q8).
+    package func commitClosedFiles(_ deadline: Deadline) throws(FileError) {
+        try volumes.commitClosedFiles(deadline)
+    }
 
     /// Ends the delegation of a file, if it has one (K22).
     package func releaseFile(_ inode: InodeID, _ deadline: Deadline) throws(FileError) {

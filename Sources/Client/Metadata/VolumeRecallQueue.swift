@@ -1,5 +1,6 @@
 // Decides which recalls of volumes a client works on. Different volumes proceed concurrently (V32).
-// The recalls of one volume share its gate and run one at a time, and so do all refreshes.
+// The recalls of one volume share its gate and run one at a time, and so do all refreshes and
+// all commits.
 
 import Base
 import Wire
@@ -16,12 +17,19 @@ struct VolumeRecallQueue {
     private var known: Set<VolumeRecall> = []
     /// The recalls that have not started, in the order of their arrival.
     private var waiting: [VolumeRecall] = []
-    /// The volumes with work in progress; `.none` stands for a refresh.
-    private var busy: Set<VolumeID> = []
+    /// The scopes with work in progress.
+    private var busy: Set<VolumeRecall> = []
     private var finished: [VolumeRecall] = []
 
     mutating func add(_ recalls: [VolumeRecall]) {
-        for recall in recalls where known.insert(recall).inserted { waiting.append(recall) }
+        for recall in recalls where known.insert(recall).inserted {
+            // The answer to a round of commits also answers the earlier rounds.
+            if recall.kind == .commit, let index = waiting.firstIndex(where: { $0.kind == .commit })
+            {
+                known.remove(waiting.remove(at: index))
+            }
+            waiting.append(recall)
+        }
     }
     /// Makes the next repetition of a started recall count as a new one.
     mutating func forget(_ recall: VolumeRecall) { known.remove(recall) }
@@ -42,7 +50,11 @@ struct VolumeRecallQueue {
         return .start(waiting.remove(at: index))
     }
 
-    private static func scope(of recall: VolumeRecall) -> VolumeID {
-        recall.kind == .refresh ? .none : recall.volume
+    /// One recall stands for all those that exclude each other.
+    private static func scope(of recall: VolumeRecall) -> VolumeRecall {
+        switch recall.kind {
+        case .flush, .release: VolumeRecall(.release, recall.subject)
+        case .refresh, .commit: VolumeRecall(recall.kind, 0)
+        }
     }
 }

@@ -68,7 +68,8 @@ final class VolumeReleaser: Sendable {
     }
 
     private func answer(_ recall: VolumeRecall) {
-        let limit = recall.kind == .flush ? Recalls.releaseTimeout : Limits.barrierPause
+        let pauses = recall.kind == .release || recall.kind == .refresh
+        let limit = pauses ? Limits.barrierPause : Recalls.releaseTimeout
         let deadline = Deadline(at: BootClock.now() + limit, cancellation: ending)
         var isForgotten = false
         // Repetitions that arrive during the work are answered with it, and later ones are new.
@@ -100,6 +101,11 @@ final class VolumeReleaser: Sendable {
                 }
                 forget()
                 try send(.refreshed(recall.subject), session)
+            case .commit:
+                try commitClosedFiles(deadline)
+                forget()
+                let answer = AccountRequest(.committed(round: recall.subject))
+                _ = try metadata.ask(.account(answer), in: session, deadline)
             }
         } catch {
             // The leader repeats its recall.
@@ -144,6 +150,14 @@ final class VolumeReleaser: Sendable {
         try fileReleaser.release(delegated, deadline)
         try metadata.commitJournal(.all, deadline)
         return leases.surrender(volume)
+    }
+
+    /// Waits for no data of a file that is still open for writing.
+    func commitClosedFiles(_ deadline: Deadline) throws(FileError) {
+        let busy = files.written.compactMap(files.use).filter(\.isBusy)
+        try files.flush(busy.filter { !$0.hasWriter }.map(\.inode), deadline)
+        try files.commitAcknowledged(busy.map(\.inode), deadline)
+        try metadata.commitJournal(.all, deadline)
     }
 
     /// Commits all writes so far, and the journal.

@@ -37,6 +37,9 @@ package struct WritePass {
     /// The leader has announced that it will recall the lease.
     package let precedesDrain: Bool
     fileprivate let session: SessionID
+    /// As in `LeaseTerms`, and the room of owners that is reserved for the call.
+    fileprivate(set) var tenure: OwnerRooms.Tenure?
+    var charge = OwnerCharge.nothing
 
     fileprivate static let outside = WritePass(
         volume: .none, barrier: .none, bytes: 0, precedesDrain: false, session: .none)
@@ -100,6 +103,7 @@ final class WriteLeases: Sendable {
     private let masters: MasterSession
     private let state = Monitor(State())
     private let conversions = Atomic<Int>(0)
+    private let hasHadLease = Atomic<Bool>(false)
 
     init(masters: MasterSession) { self.masters = masters }
 
@@ -108,6 +112,11 @@ final class WriteLeases: Sendable {
     /// Whether a barrier may be waiting for this client, which a new open end would delay.
     var isPaused: Bool { state.withLock { $0.pauseEnd > .zero && $0.pauseEnd > BootClock.now() } }
 
+    /// False if this client has never changed anything in a volume.
+    var isUsed: Bool { hasHadLease.load(ordering: .acquiring) }
+    func limitsOwners(in volume: VolumeID) -> Bool {
+        state.withLock { $0[volume].lease?.terms.tenure != nil }
+    }
     /// Whether this client has a lease whose allowance of files is limited.
     func limitsFiles(in volume: VolumeID) -> Bool {
         state.withLock { $0[volume].lease.map { $0.allowance.files != .max } ?? false }
@@ -141,7 +150,8 @@ final class WriteLeases: Sendable {
             return .done(
                 WritePass(
                     volume: volume, barrier: lease.terms.barrier, bytes: need.bytes,
-                    precedesDrain: now < gate.drainExpectedUntil, session: lease.session.id))
+                    precedesDrain: now < gate.drainExpectedUntil, session: lease.session.id,
+                    tenure: lease.terms.tenure))
         }
     }
 
@@ -199,7 +209,8 @@ final class WriteLeases: Sendable {
             let taken = state.update { state -> Value? in
                 state[volume].request = nil
                 guard case .success(let (grant, session)?) = reply else { return nil }
-                Self.add(grant, in: session, to: &state)
+                hasHadLease.store(true, ordering: .releasing)
+                Self.add(grant, number, in: session, to: &state)
                 return if case .done(let value) = attempt(&state) { .some(value) } else { nil }
             }
             if let taken { return taken }
@@ -219,13 +230,19 @@ final class WriteLeases: Sendable {
         }
     }
 
-    private static func add(_ grant: WriteLease, in session: ClientSession, to state: inout State) {
+    private static func add(
+        _ grant: WriteLease, _ number: UInt64, in session: ClientSession, to state: inout State
+    ) {
         guard !session.isDead else { return }
         let sets = grant.goal == 0 ? nil : grant.sets.map(\.configuration.set)
-        let (left, now) = (state[grant.volume].lease?.allowance ?? .zero, BootClock.now())
+        let (old, now) = (state[grant.volume].lease, BootClock.now())
+        var terms = LeaseTerms(barrier: grant.barrier, sets: sets)
+        if grant.limitsOwners {
+            terms.tenure = old?.terms.tenure ?? OwnerRooms.Tenure(of: grant.volume, number: number)
+        }
         state[grant.volume].granted = Lease(
-            session: session, terms: LeaseTerms(barrier: grant.barrier, sets: sets), grantedAt: now,
-            allowance: left + grant.allowance, usedAt: now)
+            session: session, terms: terms, grantedAt: now,
+            allowance: (old?.allowance ?? .zero) + grant.allowance, usedAt: now)
         if state.gates.values.allSatisfy({ $0.phase == .open }) { state.pauseEnd = .zero }
     }
 

@@ -68,6 +68,7 @@ package final class MasterSession: Sendable {
     package let waits = WaitLog()
     let sets = KnownSets()
     package let recovery: RecoveryLog?
+    package let author: Author.Source?
     /// Whether the client uses a client key instead of the cell key.
     package let isRestricted: Bool
     private let key = Locked<ClientKey?>(nil)
@@ -77,9 +78,10 @@ package final class MasterSession: Sendable {
     /// `didLearn` receives each new list of masters.
     package init(
         masters: [MasterTarget], label: String, recovery: RecoveryLog?,
+        author: Author.Source? = nil,
         connector: any ServerConnector, didLearn: MasterTarget.Observer?
     ) {
-        (self.label, self.recovery) = (label, recovery)
+        (self.label, self.recovery, self.author) = (label, recovery, author)
         isRestricted = connector.isRestricted
         state = Monitor(State(masters: MasterDirectory(masters, didLearn: didLearn)))
         self.connector = connector
@@ -186,7 +188,8 @@ package final class MasterSession: Sendable {
             defer { session.window.update { $0.finish(number) } }
             let request = MetadataRequest(
                 session: session.id, number: number,
-                firstIncomplete: session.window.withLock { $0.first }, change: change)
+                firstIncomplete: session.window.withLock { $0.first }, change: change,
+                author: change.hasAuthor ? author?() : nil)
             let sent = BootClock.now()
             let (reply, isRepeated) = try exchange(request, deadline)
             switch reply {
@@ -359,7 +362,8 @@ extension MasterSession {
             defer { SlowRequests.note(frame, to: master.address, since: since) }
             let timeout = deadline.bounded(Limits.requestTimeout)
             do throws(TransportError) {
-                let answer = try call(request, frame, on: path, timeout, deadline)
+                let sent = mayBeOutdated(path) ? request.withoutAuthors.frame() : frame
+                let answer = try call(request, sent, on: path, timeout, deadline)
                 reply = try decode(answer, in: request.session)
             } catch {
                 if error == .cancelled { throw .interrupted }
@@ -392,6 +396,12 @@ extension MasterSession {
             default: return (reply, isRepeated)
             }
         }
+    }
+
+    /// Whether the leader may run the previous release. A follower does not tell.
+    private func mayBeOutdated(_ path: Path) -> Bool {
+        path.connection.version < Release.current.version
+            || path.leader != nil && liveSession?.isUpgraded != true
     }
 
     /// Makes one attempt. The leader may have parked a change, so a call that gives up withdraws

@@ -195,6 +195,11 @@ extension Query {
             return if case .volume(let it) = reply { it } else { nil }
         }
     }
+    package static func account(_ request: AccountRequest) -> Self where Reply == AccountReply {
+        Self(.read(.volume(.account(request)))) {
+            if case .volume(.account(let it)) = $0 { it } else { nil }
+        }
+    }
     package static func flushed(_ volume: VolumeID) -> Self where Reply == Void {
         Self(.read(.volume(.flushed(volume)))) { _ in () }
     }

@@ -149,6 +149,43 @@ public final class Cell: Sendable {
         return try progress.result()
     }
 
+    /// The totals of a directory tree, like `martlet du`. A symbolic link is not followed.
+    public func usage(of path: String) throws(MartletError) -> TreeUsage {
+        try with(path) { (path) throws(MartletError) in
+            try attempt(path.text) { () throws(FileError) in
+                let survey = try TreeSurvey(of: path, KeyedSource(caller))
+                guard survey.unreadable.isEmpty else { throw .accessDenied }
+                return TreeUsage(totals: survey.rows[0].totals)
+            }
+        }
+    }
+
+    /// The changes at or below a path, which need not exist any more. The feed begins `age` ago,
+    /// or else with the oldest change that is kept.
+    public func changes(at path: String, since age: Duration? = nil) throws(MartletError)
+        -> ChangeFeed
+    {
+        let seconds = age.map { UInt32(clamping: $0.components.seconds) }
+        return try changes(at: path, from: .seconds(seconds ?? .max))
+    }
+
+    /// Continues an earlier feed of the same path.
+    public func changes(at path: String, after cursor: ChangeCursor) throws(MartletError)
+        -> ChangeFeed
+    {
+        try changes(at: path, from: .cursor(cursor))
+    }
+
+    private func changes(at path: String, from beginning: ChangeFeed.Beginning)
+        throws(MartletError) -> ChangeFeed
+    {
+        try with(path) { (path) throws(MartletError) in
+            var feed = try ChangeFeed(at: path, from: beginning, KeyedSource(caller))
+            feed.connection = connection
+            return feed
+        }
+    }
+
     private static func local(_ path: String) throws(MartletError) -> [UInt8] {
         guard !path.isEmpty, !path.pathBytes.contains(0) else {
             throw MartletError(.usage, "a local path must not be empty or contain a zero byte")
@@ -208,13 +245,6 @@ public final class Cell: Sendable {
             try attempt(file.name.pathBytes.name) { () throws(FileError) in
                 try caller.fileSystem.readLink(file.attributes.inode)
             }
-        }
-    }
-
-    package func usage(of path: String) throws(MartletError) -> TreeUsage {
-        try with(path) { (path) throws(MartletError) in
-            let root = try path.resolve(as: caller, followLast: path.meansDirectory)
-            return try attempt(path.text) { () throws(FileError) in try TreeUsage(root, caller) }
         }
     }
 

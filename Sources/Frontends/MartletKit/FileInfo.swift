@@ -6,6 +6,19 @@ package import Base
 public struct FileInfo: Sendable {
     public enum Kind: Sendable {
         case file, directory, symlink, fifo, socket, characterDevice, blockDevice
+
+        init(_ kind: FileKind) {
+            self =
+                switch kind {
+                case .file: .file
+                case .directory: .directory
+                case .symlink: .symlink
+                case .fifo: .fifo
+                case .socket: .socket
+                case .characterDevice: .characterDevice
+                case .blockDevice: .blockDevice
+                }
+        }
     }
 
     /// The last component of the path; empty for the root. A byte that is not valid UTF-8 appears
@@ -18,17 +31,7 @@ public struct FileInfo: Sendable {
         self.attributes = attributes
     }
 
-    public var kind: Kind {
-        switch attributes.kind {
-        case .file: .file
-        case .directory: .directory
-        case .symlink: .symlink
-        case .fifo: .fifo
-        case .socket: .socket
-        case .characterDevice: .characterDevice
-        case .blockDevice: .blockDevice
-        }
-    }
+    public var kind: Kind { Kind(attributes.kind) }
     /// The inode number. A cell never reuses one.
     public var inode: UInt64 { attributes.inode.rawValue }
     /// The size of a file in bytes.

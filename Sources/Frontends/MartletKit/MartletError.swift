@@ -20,6 +20,8 @@ public struct MartletError: Error, CustomStringConvertible, Sendable {
         case timedOut
         /// The connection or the file has been closed.
         case closed
+        /// A feed of changes cannot continue from its cursor without a gap.
+        case cursorLost
         /// Any other failure; see `errno` and `message`.
         case other
     }
@@ -43,12 +45,13 @@ public struct MartletError: Error, CustomStringConvertible, Sendable {
     package var refusal: Refusal.Cause?
     /// The steps that restore the quorum, if the masters could tell why they have no leader.
     package var quorumRemedy: String?
-    private var isAfterClose = false
+    /// The code, if neither `errno` nor `status` implies it.
+    private var ownCode: Code?
 
     public var description: String { message }
 
     public var code: Code {
-        if isAfterClose { return .closed }
+        if let ownCode { return ownCode }
         switch errno {
         case EEXIST: return .alreadyExists
         case ENOTDIR: return .notDirectory
@@ -70,7 +73,17 @@ public struct MartletError: Error, CustomStringConvertible, Sendable {
 
     init(closed subject: String) {
         self.init(.failed, "\(subject) is closed", errno: EBADF)
-        isAfterClose = true
+        ownCode = .closed
+    }
+
+    init(lostCursor message: String) {
+        self.init(.failed, message)
+        ownCode = .cursorLost
+    }
+
+    package init(needingUpgrade what: String) {
+        self.init(
+            .refusedAsUnsafe, "\(what): finish the upgrade of all servers first (martlet health)")
     }
 
     init(_ status: Kind, _ message: String, errno code: Int32) {
@@ -100,7 +113,9 @@ public struct MartletError: Error, CustomStringConvertible, Sendable {
             case .readOnly:
                 "\(Self.text(of: EROFS)) (the client key is read-only, or the path is in a "
                     + "snapshot, a mirror or a demoted volume)"
-            case .quota: "\(Self.text(of: EDQUOT)) (`martlet volume list` shows the limits)"
+            case .quota:
+                "\(Self.text(of: EDQUOT)) (`martlet volume list` shows the limits of volumes, and "
+                    + "`martlet quota list VOLUME` those of users and groups)"
             default: Self.text(of: error.errno)
             }
         self.init(status, "\(what): \(reason)")

@@ -18,8 +18,14 @@ package struct Command: Hashable, Sendable {
     package var keyID: UInt64
     /// The leader has checked the key's rights itself, because the file is open (S19).
     package var isVouched: Bool
+    /// Only the change of a client has one (H1).
+    package var author: Author?
 
-    package init(time: Timestamp, action: Action, keyID: UInt64 = 0, isVouched: Bool = false) {
+    package init(
+        time: Timestamp, action: Action, keyID: UInt64 = 0, isVouched: Bool = false,
+        author: Author? = nil
+    ) {
+        self.author = author
         self.time = time
         self.action = action
         self.keyID = keyID

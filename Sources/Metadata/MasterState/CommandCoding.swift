@@ -11,6 +11,8 @@ private let version: UInt8 = 1
 private let restrictedTag: UInt8 = 18
 /// The same for a change for which the leader vouches.
 private let vouchedTag: UInt8 = 51
+/// A client's change that its author follows.
+private let authoredTag: UInt8 = 52
 
 /// Bounds of the format; the rules' own bounds are in `Change.fault` and apply.
 private enum Bound {
@@ -29,11 +31,12 @@ extension Command {
         }
         switch action {
         case .client(let session, let number, let firstIncomplete, let change):
-            writer.write(1 as UInt8)
+            writer.write(author == nil ? 1 : authoredTag)
             writer.write(session)
             writer.write(number)
             writer.write(firstIncomplete)
             change.encode(into: &writer)
+            author?.encode(into: &writer)
         case .openSession(let nonce, let label): writer.put(tag: 2, nonce, label)
         case .tick: writer.write(3 as UInt8)
         case .begin(let round, let leader): writer.put(tag: 4, round, leader)
@@ -99,15 +102,16 @@ extension Command {
         if tag == restrictedTag || isVouched {
             keyID = try reader.read()
             tag = try reader.read()
-            guard keyID != 0, tag == 1 || tag == 2 && !isVouched else {
+            guard keyID != 0, tag == 1 || tag == authoredTag || tag == 2 && !isVouched else {
                 throw .invalid(field: "command of a client", value: UInt64(tag))
             }
         }
         switch tag {
-        case 1:
+        case 1, authoredTag:
             action = .client(
                 try reader.read(), number: try reader.read(),
                 firstIncomplete: try reader.read(), try Change(from: &reader))
+            if tag == authoredTag { author = try Author(from: &reader) }
         case 2:
             action = try .openSession(
                 nonce: reader.get(), label: reader.readString(bound: Bound.text))

@@ -143,6 +143,9 @@ package struct MasterState: Sendable {
             return .failed(.accessDenied)
         }
         if change.isAudited { events.author = author(of: session) }
+        let isRecorded = tree.keepsChanges
+        if isRecorded { tree.changeSource = source(session, command.author) }
+        defer { if isRecorded { tree.changeSource = .none } }
         guard case .volume(.bypass(let bypass)) = change else {
             return applyOnce(session, number, firstIncomplete, change, isVouched: command.isVouched)
         }
@@ -154,6 +157,17 @@ package struct MasterState: Sendable {
             for chunk in bypass.skipped + shards { archive.pin(chunk, in: applied) }
         }
         return outcome
+    }
+
+    /// A gateway may name an access key whose secret it could obtain.
+    @inline(never) private func source(_ session: SessionID, _ author: Author?) -> ChangeSource {
+        var key = keys.key(of: session)
+        if key?.role ?? .gateway == .gateway || key?.role == .admin, let named = author?.key,
+            named != 0, key.map({ mayObtain(named, with: $0) }) ?? true
+        {
+            key = keys.key(named) ?? key
+        }
+        return ChangeSource(session, author, at: date, label: sessions.label(of: session), key: key)
     }
 
     /// A client chooses its label, so the name of its key comes first.
@@ -202,6 +216,7 @@ package struct MasterState: Sendable {
         for session in silent where sessions.contains(session) {
             tree.touchOverwritten(by: session, recoveryContext)
         }
+        tree.expireChanges(at: date)
         tree.sealDrops { [pins = archive.pins] in pins.contains($0.pin) }
         for server in settings.endServerMaintenance(at: date) {
             cluster.note(.restEnded, of: server, &events)

@@ -98,6 +98,12 @@ package struct Admin: SetSource, Sendable {
         }
     }
 
+    func ask(_ query: AccountQuery) throws(MartletError) -> AccountReply {
+        try request("accounts") { () throws(FileError) in
+            try fileSystem.ask(query, in: UserScope(), cancellation)
+        }
+    }
+
     package func map(after last: SetID) throws(MartletError) -> SetMap {
         try request("map") { () throws(FileError) in
             try fileSystem.admin.map(after: last, cancellation)

@@ -24,6 +24,7 @@ package struct VolumeService: Sendable {
 
     let caller: CallerContext
     package var fileSystem: FileSystem { caller.fileSystem }
+    var keyed: KeyedSource { KeyedSource(caller, cancellation) }
     let spill: SpillSpace
     private let cancellation: Cancellation?
 
@@ -120,8 +121,8 @@ package struct VolumeService: Sendable {
         throw MartletError(
             .notFound,
             "\(path.text) is not a volume"
-                + (enclosing.map { "; it is in the volume \($0.path.name)" }
-                    ?? "; martlet volume create makes it one"))
+                + (enclosing.map { "; it is in the volume \($0.path.name)" } ?? "")
+                + "; martlet volume create makes it one")
     }
 
     private func allSnapshots(of volume: VolumeStatus) throws(MartletError) -> [VolumeSnapshot] {
@@ -202,9 +203,7 @@ package struct VolumeService: Sendable {
         } catch {
             if error == .quota, case .snapshot = change { return Refusal(.metadataLimit, 0) }
             guard error == .notSupported else { throw MartletError(file: error, what) }
-            throw MartletError(
-                .refusedAsUnsafe,
-                "\(what): finish the upgrade of all servers first (martlet health)")
+            throw MartletError(needingUpgrade: what)
         }
     }
 

@@ -48,6 +48,7 @@ struct Main {
             Remove.self, Move.self, DiskUsage.self, Accept.self, SalvageCommand.self, Verify.self,
             Info.self, Explain.self,
             VolumeCommand.self, SnapshotCommand.self, CloneCommand.self, DeletedCommand.self,
+            UsageCommand.self, QuotaCommand.self, ChangesCommand.self,
         ]
     }
     private static func unusableName(in arguments: [String]) -> String? {
@@ -116,6 +117,7 @@ struct Martlet: ParsableCommand {
         name: "Volume",
         subcommands: [
             VolumeCommand.self, SnapshotCommand.self, CloneCommand.self, DeletedCommand.self,
+            UsageCommand.self, QuotaCommand.self, ChangesCommand.self,
         ])
     private static let monitoring = CommandGroup(
         name: "Monitoring",

@@ -19,6 +19,12 @@ extension NearestName {
             guard !children.isEmpty, !word.hasPrefix("-"), word != "help" else { return nil }
             guard let next = children.first(where: { $0._commandName == word }) else {
                 let names = children.map { $0._commandName }
+                // The word may be the path for a default command.
+                if command.configuration.defaultSubcommand != nil,
+                    word.contains("/") || LocalFile.exists(word)
+                {
+                    return nil
+                }
                 return "unknown command '\(word)'.\(hint(for: word, of: names))\n"
                     + "Commands: \(names.joined(separator: " "))"
             }

@@ -24,6 +24,7 @@ struct Cell: CustomTestStringConvertible {
     var session = SessionID.none
     /// The number of the key with which its client comes.
     var keyID: UInt64 = 0
+    var author: Author?
     private(set) var number = RequestNumber(rawValue: 0)
     /// Sets 1 to 3, on disks 1 to 3 of one server each.
     let sets = (1...3).map { SetID(rawValue: $0) }
@@ -54,7 +55,8 @@ struct Cell: CustomTestStringConvertible {
         now = now + Interval(nanoseconds: 1)
         var command = Command(time: time ?? now, action: action)
         switch action {
-        case .client, .openSession: command.keyID = keyID
+        case .client: (command.keyID, command.author) = (keyID, author)
+        case .openSession: command.keyID = keyID
         default: break
         }
         var writer = ByteWriter()

@@ -5,78 +5,12 @@ import FileTree
 import MasterState
 import Testing
 
-/// A cell with the volume `/v`. Paths are relative to the cell's root.
-private struct DeletedCell {
-    var cell = Cell()
-    var tree: FileTree { cell.metadata.tree }
-
-    init(
-        format: UInt16 = Release.current.format,
-        _ configure: (inout VolumeSettings) -> Void = { _ in }
-    ) {
-        cell.expect(.done, .raise(format: format))
-        addVolume("v", configure)
-    }
-    mutating func addVolume(_ name: String, _ configure: (inout VolumeSettings) -> Void) {
-        let root = make(name, .directory, mode: 0o777)
-        cell.succeeds(.volume(.create(root)))
-        settle()
-        var settings = VolumeSettings()
-        configure(&settings)
-        #expect(cell.change(.volume(.configure(tree.volume(of: root), settings))) == .done)
-    }
-    mutating func settle(isShortOfSpace: Bool = false) {
-        while tree.hasSteps || cell.hasExpired(isShortOfSpace: isShortOfSpace) {
-            cell.expect(.done, .maintainVolumes(isShortOfSpace: isShortOfSpace))
-        }
-        #expect((try? decode(encode(cell.metadata)))?.digest() == cell.metadata.digest())
-    }
-
-    func inode(_ path: some StringProtocol) -> InodeID {
-        path.split(separator: "/").reduce(.root) {
-            cell.find(String($1), in: $0) ?? InodeID(rawValue: 0)
-        }
-    }
-    private func place(_ path: String) -> (parent: InodeID, name: [UInt8]) {
-        let names = path.split(separator: "/")
-        return (inode(names.dropLast().joined(separator: "/")), Array(names[names.count - 1].utf8))
-    }
-    @discardableResult mutating func make(
-        _ path: String, _ kind: FileKind = .file, mode: UInt16 = 0o755, user: UInt32 = 10,
-        size: UInt64 = 0
-    ) -> InodeID {
-        let (parent, name) = place(path)
-        cell.succeeds(
-            .create(
-                Creation(
-                    parent: parent, name: name, kind: kind, mode: mode, user: user, group: user,
-                    set: cell.sets[0])))
-        if size > 0 { cell.extend(inode(path), to: size) }
-        return inode(path)
-    }
-    mutating func remove(_ paths: String..., by user: UInt32 = 0, isCreator: Bool = false) {
-        var remover = Remover(user: user, process: 7, removal: 1, program: [])
-        remover.isCreator = isCreator
-        for path in paths {
-            let (parent, name) = place(path)
-            cell.succeeds(
-                cell.attributes(inode(path))?.kind == .directory
-                    ? .removeDirectory(parent: parent, name: name, by: remover)
-                    : .unlink(parent: parent, name: name, by: remover))
-        }
-    }
-    /// Continues in a session with a root-squashed key.
-    mutating func useKey(at path: String) {
-        cell.expect(.done, .operate(.allow(ClientKey(id: 5, name: "k", root: inode(path)))))
-        cell.keyID = 5
-        cell.session = cell.open(nonce: 5)
-    }
-
-    private func entries(_ access: DeletedAccess) -> [DeletedEntry] {
+extension PathCell {
+    private func entries(_ access: TreeAccess) -> [DeletedEntry] {
         access.entries(at: [], from: .first).entries.filter { $0.state != .restored }
     }
-    func listed(_ scope: UserScope = UserScope()) -> [String] {
-        entries(cell.metadata.deletedFiles(in: scope, for: cell.session)).map {
+    fileprivate func listed(_ scope: UserScope = UserScope()) -> [String] {
+        entries(cell.metadata.access(in: scope, for: cell.session)).map {
             String(decoding: $0.file.path.dropFirst(), as: UTF8.self)
         }
     }
@@ -84,7 +18,7 @@ private struct DeletedCell {
     mutating func restore(
         _ path: String, to target: String? = nil, _ scope: UserScope = UserScope()
     ) throws -> FileError? {
-        let all = entries(DeletedAccess(tree, rules: cell.metadata.rules))
+        let all = entries(TreeAccess(tree, rules: cell.metadata.rules))
         let row = try #require(all.last { $0.file.path.dropFirst().elementsEqual(path.utf8) })
         let (parent, name) = place(target ?? path)
         var change = Undeletion(.deleted(row.file.key), parent: parent, name: name)
@@ -100,7 +34,7 @@ private struct DeletedCell {
 @Suite struct DeletedTests {
     @Test("A squashed key restores neither root's files nor files from root's directories")
     func rootSquash() throws {
-        var own = DeletedCell()
+        var own = PathCell()
         own.make("v/bin", .directory, user: 0)
         own.make("v/bin/plain")
         own.make("v/program", mode: 0o4755, user: 0)
@@ -126,7 +60,7 @@ private struct DeletedCell {
         "A key gets only what was in its tree",
         arguments: [3, Release.current.format])
     func movedDirectory(format: UInt16) throws {
-        var own = DeletedCell(format: format)
+        var own = PathCell(format: format)
         for path in ["v/project", "v/tenant", "v/tenant/a", "v/tenant/a/b"] {
             own.make(path, .directory)
         }
@@ -152,7 +86,7 @@ private struct DeletedCell {
 
     @Test("Neither a later chmod nor another link gives a key new content")
     func laterChanges() throws {
-        var own = DeletedCell()
+        var own = PathCell()
         own.make("v/t", .directory)
         let closed = own.make("v/t/closed", .directory, mode: 0o700, user: 0)
         own.make("v/t/closed/f")
@@ -171,7 +105,7 @@ private struct DeletedCell {
 
     @Test("A user reaches their own files below the base")
     func userScope() throws {
-        var own = DeletedCell()
+        var own = PathCell()
         own.make("v/ann", .directory)
         own.make("v/bob", .directory, mode: 0o700, user: 11)
         for path in ["v/ann/f", "v/bob/hers", "v/top"] { own.make(path) }
@@ -192,7 +126,7 @@ private struct DeletedCell {
 
     @Test("Only its owner restores the entries of a read-only directory")
     func readOnlyDirectory() throws {
-        var own = DeletedCell()
+        var own = PathCell()
         own.make("v/d", .directory, mode: 0o555)
         own.make("v/d/hers")
         own.make("v/d/his", user: 11)
@@ -206,7 +140,7 @@ private struct DeletedCell {
 
     @Test("Holes, temporary files and other users purge nobody's files")
     func purgeOrder() {
-        var own = DeletedCell { $0.quota = VolumeUsage(bytes: 50 << 20, files: 7) }
+        var own = PathCell { $0.quota = VolumeUsage(bytes: 50 << 20, files: 7) }
         own.make("v/d", .directory, user: 11)
         own.make("v/d/thesis", size: 20 << 20)
         own.remove("v/d/thesis", "v/d")
@@ -230,7 +164,7 @@ private struct DeletedCell {
 
     @Test("An owner's oldest files go first, unless replaced versions fill the limit")
     func ownOrder() {
-        var own = DeletedCell { $0.quota.files = 4 }
+        var own = PathCell { $0.quota.files = 4 }
         own.make("v/state")
         own.make("v/live")
         for name in ["old", "a", "b", "c", "d", "e"] {
@@ -252,7 +186,7 @@ private struct DeletedCell {
         "Making room for a restore purges nothing, and neither does the restore",
         arguments: [VolumeUsage(bytes: 4 << 20, files: .max), VolumeUsage(bytes: .max, files: 4)])
     func makingRoom(quota: VolumeUsage) throws {
-        var own = DeletedCell { $0.quota = quota }
+        var own = PathCell { $0.quota = quota }
         own.make("v/d", .directory)
         own.make("v/d/wanted", size: 4 << 20)
         own.remove("v/d/wanted", "v/d")
@@ -277,7 +211,7 @@ private struct DeletedCell {
 
     @Test("A full cell purges the files that hold its space")
     func shortage() {
-        var own = DeletedCell()
+        var own = PathCell()
         own.make("v/note", size: 5)
         own.remove("v/note")
         let file = own.make("v/large")
@@ -292,7 +226,7 @@ private struct DeletedCell {
         "A file restored into another volume moves to its goal",
         arguments: [3, Release.current.format])
     func goal(format: UInt16) {
-        var own = DeletedCell(format: format)
+        var own = PathCell(format: format)
         own.addVolume("safe") { $0.goal = 5 }
         let file = own.make("v/f", size: 100)
         own.remove("v/f")
@@ -314,7 +248,7 @@ private struct DeletedCell {
 @Test(
     "A shorter retention spares the kept files for ten minutes, unless it is 0", arguments: [7, 0])
 func shortenedRetention(seconds: UInt32) {
-    var volume = DeletedCell()
+    var volume = PathCell()
     let id = volume.tree.volume(of: volume.inode("v"))
     func kept(after seconds: Int64) -> UInt64 {
         volume.cell.now = volume.cell.now + .seconds(seconds)

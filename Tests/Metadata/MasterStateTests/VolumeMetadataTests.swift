@@ -249,7 +249,7 @@ struct VolumeMetadataTests {
             for index in 0..<count { _ = volume.cell.unlink("\(index)", in: root) }
             volume.cell.succeeds(.volume(.removeSnapshot(volume.tree.snapshots.all(of: id)[0].id)))
         }
-        let access = DeletedAccess(volume.tree, rules: Release.current.rules)
+        let access = TreeAccess(volume.tree, rules: Release.current.rules)
         let page = access.entries(at: Array("/neighbour".utf8), from: .first)
         #expect(page.entries.count == 2 && page.next == nil)
         volume.cell.now = volume.cell.now + .seconds(86_401)

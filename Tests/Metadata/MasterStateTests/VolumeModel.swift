@@ -147,6 +147,10 @@ struct VolumeModel {
             case 6:
                 change = .setExtendedAttribute(
                     entry.inode, name: new.name, value: Array("\(next())".utf8), flags: [])
+            case 7:
+                var owners = AttributeChanges()
+                (owners.user, owners.group) = (UInt32(next() % 3), UInt32(next() % 4))
+                change = .setAttributes(entry.inode, owners)
             default: break
             }
         }
@@ -256,7 +260,7 @@ struct VolumeModel {
     var deletedFiles: [DeletedFile] {
         var (files, next) = ([DeletedFile](), DeletedKey?.some(.first))
         while let first = next {
-            let page = DeletedAccess(tree, rules: cell.metadata.rules).entries(
+            let page = TreeAccess(tree, rules: cell.metadata.rules).entries(
                 at: [], from: first)
             (files, next) = (
                 files + page.entries.filter { $0.state != .restored }.map(\.file), page.next

@@ -13,7 +13,7 @@ extension VolumeModel {
         }
     }
 
-    /// The usage of each volume equals the sum over its named inodes and its orphans.
+    /// The usage of each volume and owner equals the sum over its named inodes and its orphans.
     fileprivate func checkUsage() {
         let named = walk(.root).map(\.entry.inode)
         let visible = Set(named + cell.metadata.orphans(of: cell.session)).compactMap(
@@ -23,7 +23,16 @@ extension VolumeModel {
             let bytes = own.reduce(0) { $0 + ($1.kind == .file ? $1.size : 0) }
             let expected = VolumeUsage(bytes: bytes, files: UInt64(own.count))
             #expect(tree.volumes.used(in: volume.id) == expected)
+            var owners: [FileOwner: VolumeUsage] = [:]
+            for object in own {
+                for owner in object.owners {
+                    owners[owner] = owners[owner, default: .zero] + object.usage
+                }
+            }
+            let found = tree.volumes.owners(in: volume.id, from: .user(0), limit: 99)
+            #expect(Dictionary(uniqueKeysWithValues: found.map { ($0.owner, $0.used) }) == owners)
         }
+        #expect(auditFaults(of: tree) == 0)
     }
 
     /// Labels follow the tree, and a reloaded checkpoint has the same usage and digest.

@@ -181,7 +181,7 @@ func deletedFiles() throws {
     let file = volume.cell.create("f", in: directory)
     _ = volume.cell.unlink("f", in: directory, holders: [volume.cell.session])
     volume.cell.succeeds(.removeDirectory(parent: volume.root, name: [UInt8](name: "d")))
-    let rows = DeletedAccess(volume.tree, rules: Rules(format: 3)).entries(
+    let rows = TreeAccess(volume.tree, rules: Rules(format: 3)).entries(
         at: [UInt8](name: "/v/d"), from: .first
     ).entries.map(\.file)
     #expect(rows.map(\.path) == ["/v/d/f", "/v/d"].map([UInt8].init(name:)))

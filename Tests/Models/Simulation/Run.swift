@@ -1,6 +1,9 @@
 // One run of one seed: what the program and the tests call.
 
 package import Base
+import FileTree
+import Master
+import MasterState
 
 /// What is simulated.
 package enum ScenarioName: String, CaseIterable, Sendable {
@@ -50,6 +53,8 @@ package enum ScenarioName: String, CaseIterable, Sendable {
     case volumes
     /// The volume commands on random trees. The seed selects their memory budget.
     case trees
+    /// Totals, quotas of owners and the history of changes. The seed selects a story.
+    case accounts
     /// The first small writes and reads after a snapshot. The seed selects a story.
     case overlays
     /// One tenant is in trouble for good, and must not delay another.
@@ -114,6 +119,18 @@ protocol Scenario: AnyObject {
     var probes: [String] { get }
 }
 
+extension World {
+    /// Whatever a scenario has done, each master's totals and usage equal a recount (Q6).
+    fileprivate func auditAccounts() {
+        for node in nodes {
+            guard let tree = (node.core as? MasterCore)?.metadata.tree else { continue }
+            var (audit, faults) = (AccountAudit(tree), Int?.none)
+            while faults == nil { faults = audit.advance(limit: 1_000) }
+            if faults != 0 { fail("accounts", "\(node.name) has \(faults ?? 0) wrong figures") }
+        }
+    }
+}
+
 /// Runs one seed. `traces`: prints each event from `tracesFrom` on.
 package func simulate(
     _ scenario: ScenarioName, seed: UInt64, traces: Bool = false, tracesFrom: Instant = .zero
@@ -142,6 +159,7 @@ package func simulate(
         case .pages: PagesScenario(seed: seed, random: &random)
         case .volumes: VolumesScenario(random: &random)
         case .trees: TreesScenario(seed: seed, random: &random)
+        case .accounts: AccountsScenario(seed: seed, random: &random)
         case .overlays: OverlaysScenario(seed: seed, random: &random)
         case .tenants: TenantsScenario(seed: seed, random: &random)
         case .exclusive: ExclusiveScenario(seed: seed, random: &random)
@@ -160,6 +178,7 @@ package func simulate(
     run.world.traces = traces
     run.world.tracesFrom = tracesFrom
     run.run()
+    run.world.auditAccounts()
     defer { run.world.end() }
     return RunResult(
         scenario: scenario, seed: seed, digest: run.world.digest, events: run.world.events,

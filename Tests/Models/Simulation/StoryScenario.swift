@@ -55,10 +55,12 @@ class StoryScenario: WorldObserver, @unchecked Sendable {
         _ number: Int, in world: World, masters: Int, usesJournal: Bool = true, key: UInt64? = nil,
         _ random: inout SeededRandom
     ) -> Program {
-        let options = ClientOptions(
+        var options = ClientOptions(
             label: usesJournal ? "\(ClientView.mountPrefix)\(number)" : "program",
             cacheBytes: 1 << 20, writeBufferBytes: 4 << 20,
             usesJournal: usesJournal)
+        let author = Author(.init(user: UInt32(number), program: [], host: []))
+        options.author = { author }
         let process = SimProcess(
             number: number, world: world, masters: ReplicasScenario.addresses(masters),
             options: options, keyID: key, random: &random)

@@ -444,7 +444,7 @@ final class UsersScenario: StoryScenario, Scenario, @unchecked Sendable {
         {
             expect(seen.allSatisfy(isOwn), "deleted", "\(seen)")
         }
-        let all = DeletedAccess(metadata.tree, rules: metadata.rules).entries(at: [], from: .first)
+        let all = TreeAccess(metadata.tree, rules: metadata.rules).entries(at: [], from: .first)
         guard !all.entries.isEmpty else { return }
         let entry = pick(all.entries)
         let change = Change.volume(.undelete(entry.file.key, parent: directory(), name: name()))

@@ -186,6 +186,18 @@ private func expectNoFailure(
             probes: ["synced", "many-reads", "changed-here", "stranger-synced", "revoked"])
     }
 
+    @Test(
+        "Totals and usage equal a walk, quotas hold, and the history replays (Q1 to Q8, H1 to H4)")
+    func accounts() async throws {
+        try await expectNoFailure(
+            "accounts", from: 0, count: 240, batch: 6,
+            probes: ["quota-", "distant-link", "moved", "exchanged", "permissions"],
+            rare: [
+                "quota-alone", "quota-together", "clone", "undelete", "restore", "nested",
+                "failover", "writer-died",
+            ])
+    }
+
     @Test("A user's key gets and changes nothing that the kernel would deny that user (S18)")
     func users() async throws {
         try await expectNoFailure(

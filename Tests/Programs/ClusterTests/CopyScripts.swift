@@ -125,7 +125,7 @@ enum CopyScripts {
         install -o 1001 -m 600 five closed; ann put -r private closed five /v/ann/
         ann put five /v/ann/private/gone; $M snapshot create /v s; ann rm /v/ann/private/gone
         p=/v/ann/private; old=/v/.snapshots/s/ann; install -d -o 1002 bob
-        for words in "ls $p" "stat $p/f" "du /v" "cat $p/f" "cat /v/ann/closed" "get $p/f bob/" \
+        for words in "ls $p" "stat $p/f" "du $p" "cat $p/f" "cat /v/ann/closed" "get $p/f bob/" \
             "rm /v/ann/five" "rm -r $p" "mv /v/ann/five /v/bob" "mkdir /v/ann/new" \
             "put five /v/ann/five" "cat $old/private/f" "clone $old/closed /v/bob/c" \
             "clone $old /v/bob/c" "clone $old/five /v/ann/c"; do

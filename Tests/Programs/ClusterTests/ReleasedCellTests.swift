@@ -49,6 +49,7 @@ import Testing
                 unlink(new)
             }
             try expect(of: cell, "\(round) start")
+            if round == "first" { try expectTotals(cell) }
             if !archive.hasPrefix("7078c47") { try expectKeyAndSettings(cell) }
             try writeFile(new, Array(round.utf8), sync: true)
             try cell.martlet("down", cell.path)
@@ -135,6 +136,13 @@ import Testing
             try cell.kill("chunkserver-\(server)")
             try expect("/coded/.snapshots/before", of: cell, like: "expected-coded", "\(server)")
         }
+    }
+
+    private func expectTotals(_ cell: Cell) throws {
+        try eventually("the upgraded cell passes the recount") {
+            try number("wrong_totals", in: cell.attempt(["fsck", "--json"]).output) == 0
+        }
+        try cell.check("accounts.totals_equal_walk")
     }
 
     /// The stored client key is read-only and confined to /tree.

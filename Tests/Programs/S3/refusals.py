@@ -1,5 +1,6 @@
 """Invalid names, documents and headers, the limits, and a cell that cannot take a write."""
 
+import json
 import os
 import random
 import resource
@@ -54,18 +55,34 @@ def names(stage):
             f"{UPLOADS}/x",
         ]:  # fmt: skip
             client_error(s3("PUT", bucket / key, b"x"))
-            client_error(s3("PUT", bucket / key, headers={"x-amz-copy-source": bucket / "file"}))
-        refused(s3("PUT", bucket / "/".join(["k" * 204] * 5 + ["k"])), 400, "KeyTooLongError")
-        for encoded in outside, quote(outside, safe=""), outside.replace(".", "%2E"), "%FF", "%zz":
+            client_error(
+                s3("PUT", bucket / key, headers={"x-amz-copy-source": bucket / "file"})
+            )
+        refused(
+            s3("PUT", bucket / "/".join(["k" * 204] * 5 + ["k"])),
+            400,
+            "KeyTooLongError",
+        )
+        for encoded in (
+            outside,
+            quote(outside, safe=""),
+            outside.replace(".", "%2E"),
+            "%FF",
+            "%zz",
+        ):
             for method in "GET", "PUT":
                 request = s3.unsigned(method, bucket.path)
                 request.path += "/" + encoded
                 client_error(s3.send(request.sign(Signer(s3.key))))
-            client_error(s3("PUT", bucket / "a", headers={"x-amz-copy-source": bucket / encoded}))
+            client_error(
+                s3("PUT", bucket / "a", headers={"x-amz-copy-source": bucket / encoded})
+            )
         s3("DELETE", bucket / outside)
         post_delete(s3, bucket, delete_document(outside))
         client_error(s3("POST", bucket / outside, query={"uploads": ""}))
-        client_error(s3("PUT", bucket / "a", b"x", {"uploadId": outside, "partNumber": "1"}))
+        client_error(
+            s3("PUT", bucket / "a", b"x", {"uploadId": outside, "partNumber": "1"})
+        )
         client_error(s3("DELETE", bucket / "a", query={"uploadId": "../folder"}))
         for prefix in "../", "folder/../", "/", "folder//":
             equal(s3.keys(bucket.path, {"prefix": prefix}), [], prefix)
@@ -92,7 +109,9 @@ def links_and_special_files(stage):
             equal(page.texts("Contents/Key") + page.texts("CommonPrefixes/Prefix"), [])
         for path in bucket / "link", bucket / "door/secret", bucket / "pipe":
             refused(s3("GET", path), 404, "NoSuchKey")
-            refused(s3("PUT", bucket / "copy", headers={"x-amz-copy-source": path}), 404)
+            refused(
+                s3("PUT", bucket / "copy", headers={"x-amz-copy-source": path}), 404
+            )
             s3("DELETE", path)
         client_error(s3("PUT", bucket / "door/new", b"x"))
         assert "linked-bucket" not in s3("GET", "/").texts("Buckets/Bucket/Name")
@@ -120,7 +139,9 @@ def documents(stage):
             refused(s3("POST", bucket / "a", document, {"uploadId": upload}), 400)
             refused(s3("PUT", bucket / "a", document, {"tagging": ""}, headers), 400)
             refused(s3("PUT", bucket.path, document, {"cors": ""}, headers), 400)
-        refused(post_delete(s3, bucket, delete_document(*["a"] * 1001)), 400, "MalformedXML")
+        refused(
+            post_delete(s3, bucket, delete_document(*["a"] * 1001)), 400, "MalformedXML"
+        )
         refused(post_delete(s3, bucket, good + b" " * 4 * MIB), 400)
         wrong = {"content-md5": checksum("md5", b"other")}
         refused(s3("POST", bucket.path, good, {"delete": ""}, wrong), 400, "BadDigest")
@@ -136,15 +157,23 @@ def limits(stage):
         # The gateway finds the fault in its first read, while the rest is still arriving.
         for size in 17_000, 200_000, 4 * MIB:
             refused(s3("PUT", path, b"x", headers={"x-filler": "f" * size}), 400)
-        s3("HEAD", bucket.path, headers={f"x-{number}": "1" for number in range(500)}).ok()
-        latin = s3.signed("PUT", path).head()[:-2] + b"content-disposition: \xe9\r\n\r\n"
+        s3(
+            "HEAD", bucket.path, headers={f"x-{number}": "1" for number in range(500)}
+        ).ok()
+        latin = (
+            s3.signed("PUT", path).head()[:-2] + b"content-disposition: \xe9\r\n\r\n"
+        )
         coded = s3.signed("PUT", path, headers={"transfer-encoding": "gzip, chunked"})
         del coded.headers["content-length"]
         for head, status in (latin, 400), (coded.head(), 501):
             with s3.connect() as connection:
                 connection.send(head)
                 refused(connection.receive(), status)
-        refused(s3("PUT", path, headers={"x-amz-meta-a": "m" * 2048}), 400, "MetadataTooLarge")
+        refused(
+            s3("PUT", path, headers={"x-amz-meta-a": "m" * 2048}),
+            400,
+            "MetadataTooLarge",
+        )
         refused(s3.send(s3.signed("PUT", path, (5 << 30) + 1)), 400, "EntityTooLarge")
         request = s3.signed("PUT", path)
         del request.headers["content-length"]
@@ -154,13 +183,22 @@ def limits(stage):
             refused(s3("PUT", path, b"x", query), 400, "InvalidArgument")
         for query in {"max-keys": "-1"}, {"max-keys": "x"}, {"encoding-type": "rot13"}:
             refused(s3("GET", bucket.path, query={"list-type": "2", **query}), 400)
-        tags = {number: s3.upload_part(path, upload, number, b"small") for number in (1, 10_000)}
+        tags = {
+            number: s3.upload_part(path, upload, number, b"small")
+            for number in (1, 10_000)
+        }
         refused(s3.complete(path, upload, tags), 400, "EntityTooSmall")
-        refused(s3.complete(path, upload, dict(reversed(tags.items()))), 400, "InvalidPartOrder")
+        refused(
+            s3.complete(path, upload, dict(reversed(tags.items()))),
+            400,
+            "InvalidPartOrder",
+        )
         refused(s3.complete(path, upload, {2: tags[1]}), 400, "InvalidPart")
         refused(s3.complete(path, upload, {1: "0" * 32}), 400, "InvalidPart")
         refused(s3.complete(bucket / "b", upload, {1: tags[1]}), 404, "NoSuchUpload")
-        smuggling = b"PUT /a/b HTTP/1.1\r\nContent-Length: 1\r\nContent-Length: 2\r\n\r\nxx"
+        smuggling = (
+            b"PUT /a/b HTTP/1.1\r\nContent-Length: 1\r\nContent-Length: 2\r\n\r\nxx"
+        )
         for garbage in b"\0\1\2\r\n\r\n", b"\x16\x03\x01" + noise(300), smuggling:
             with s3.connect() as connection, suppress(ConnectionResetError):
                 connection.send(garbage)
@@ -189,13 +227,21 @@ def promises(stage):
         }.items():
             headers = {f"x-amz-{name}": value}
             copy = {"x-amz-copy-source": bucket / "a", **headers}
-            refused(s3("PUT", bucket / "a", b"x", headers=headers), 501, "NotImplemented")
+            refused(
+                s3("PUT", bucket / "a", b"x", headers=headers), 501, "NotImplemented"
+            )
             refused(s3("PUT", bucket / "b", headers=copy), 501, "NotImplemented")
-            refused(s3("POST", bucket / "b", query={"uploads": ""}, headers=headers), 501)
+            refused(
+                s3("POST", bucket / "b", query={"uploads": ""}, headers=headers), 501
+            )
         for feature in "versioning", "logging", "encryption", "object-lock", "website":
-            refused(s3("PUT", bucket.path, b"<a/>", {feature: ""}), 501, "NotImplemented")
+            refused(
+                s3("PUT", bucket.path, b"<a/>", {feature: ""}), 501, "NotImplemented"
+            )
         for feature in "retention", "legal-hold", "renameObject":
-            refused(s3("PUT", bucket / "a", b"<a/>", {feature: ""}), 501, "NotImplemented")
+            refused(
+                s3("PUT", bucket / "a", b"<a/>", {feature: ""}), 501, "NotImplemented"
+            )
         assert s3("DELETE", bucket / "a", query={"versionId": "3"}).status >= 400
         locked = {"x-amz-bucket-object-lock-enabled": "true"}
         refused(s3("PUT", "/locked", headers=locked), 501, "NotImplemented")
@@ -209,11 +255,17 @@ def already_in_effect(stage):
         s3("DELETE", bucket.path, query={setting: ""}).ok()
         refused(s3("GET", bucket.path, query={setting: ""}), 404)
     refused(s3("GET", bucket.path, query={"object-lock": ""}), 404)
-    versions = b"<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>"
+    versions = (
+        b"<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>"
+    )
     refused(s3("PUT", bucket.path, versions, {"versioning": ""}), 501)
-    s3("PUT", bucket.path, headers={"x-amz-object-ownership": "BucketOwnerEnforced"}).ok()
+    s3(
+        "PUT", bucket.path, headers={"x-amz-object-ownership": "BucketOwnerEnforced"}
+    ).ok()
     s3("PUT", bucket / "d/x", headers={"x-amz-expected-bucket-owner": str(OWNER)}).ok()
-    refused(s3("DELETE", bucket / "d/x", headers={"x-amz-expected-bucket-owner": "7"}), 403)
+    refused(
+        s3("DELETE", bucket / "d/x", headers={"x-amz-expected-bucket-owner": "7"}), 403
+    )
     s3("PUT", bucket / "d/", headers={"if-none-match": "*"}).ok()
     refused(s3("PUT", bucket / "d/", headers={"if-none-match": "*"}), 412)
     tag = s3("HEAD", bucket / "d/").headers["etag"]
@@ -226,7 +278,9 @@ def already_in_effect(stage):
     region = b"<CreateBucketConfiguration><LocationConstraint>eu</LocationConstraint>"
     s3("PUT", far.path, region := region + b"</CreateBucketConfiguration>").ok()
     refused(s3("PUT", far.path, region), 409, "BucketAlreadyOwnedByYou")
-    regions = [s3("HEAD", each.path).headers["x-amz-bucket-region"] for each in (bucket, far)]
+    regions = [
+        s3("HEAD", each.path).headers["x-amz-bucket-region"] for each in (bucket, far)
+    ]
     equal(regions, ["us-east-1", "eu"])
 
 
@@ -247,7 +301,10 @@ def lenient(stage):
         block_access(s3, bucket, "BlockPublicAcls").ok()
         refused(s3("PUT", bucket / "b", headers=public), 403, "AccessDenied")
         block_access(s3, bucket).ok()
-        equal((s3.keys(bucket.path, {"prefix": "/"}), bucket.files()), (["a"], {"a": b"content"}))
+        equal(
+            (s3.keys(bucket.path, {"prefix": "/"}), bucket.files()),
+            (["a"], {"a": b"content"}),
+        )
         refused(s3.send(s3.unsigned("GET", bucket / "a")), 403)
         post_delete(s3, bucket, delete_document("/a")).ok()
     equal(bucket.files(), {})
@@ -264,7 +321,11 @@ def parser_states(stage):
         upgrade.headers |= {"connection": "Upgrade", "upgrade": "h2c"}
         equal(s3.send(upgrade).ok().headers["connection"], "close")
         before = peak_memory(gateway)
-        for head in upgrade.head(), b"CONNECT a:1 HTTP/1.1\r\n\r\n", b"GET / HTTP/1.1\r\na:":
+        for head in (
+            upgrade.head(),
+            b"CONNECT a:1 HTTP/1.1\r\n\r\n",
+            b"GET / HTTP/1.1\r\na:",
+        ):
             with s3.connect() as connection, suppress(ConnectionError, TimeoutError):
                 # The gateway may also stop reading.
                 connection.socket.settimeout(1)
@@ -277,30 +338,52 @@ def hostile_attributes(stage):
     """A mount user can write anything into the attribute that holds an object's metadata."""
     bucket, s3, chance = stage.bucket(), stage.s3, random.Random(1)
     placeholder, injected = "p" * 15, b"a\r\nx-planted: 1"
-    headers = {"x-amz-meta-a": placeholder, "content-type": placeholder, "x-amz-tagging": "a=b"}
+    headers = {
+        "x-amz-meta-a": placeholder,
+        "content-type": placeholder,
+        "x-amz-tagging": "a=b",
+    }
     s3("PUT", bucket / "a", b"content", headers=headers).ok()
     file = bucket.folder / "a"
     good = os.getxattr(file, ATTRIBUTE)
     assert placeholder.encode() in good
-    values = [b"", b"\xff" * 4000, good.replace(placeholder.encode(), injected), good * 2]
+    values = [
+        b"",
+        b"\xff" * 4000,
+        good.replace(placeholder.encode(), injected),
+        good * 2,
+    ]
     values += [good[:length] for length in range(1, len(good), 11)]
     for position in chance.sample(range(len(good)), 30):
-        values.append(good[:position] + bytes([chance.choice(b"\0\n<\xff")]) + good[position + 1 :])
+        values.append(
+            good[:position]
+            + bytes([chance.choice(b"\0\n<\xff")])
+            + good[position + 1 :]
+        )
     for value in values:
         os.setxattr(file, ATTRIBUTE, value)
-        response = s3("GET", bucket / "a", headers={"x-amz-checksum-mode": "ENABLED"}).ok()
-        equal((response.body, "x-planted" in response.headers), (b"content", False), value)
+        response = s3(
+            "GET", bucket / "a", headers={"x-amz-checksum-mode": "ENABLED"}
+        ).ok()
+        equal(
+            (response.body, "x-planted" in response.headers), (b"content", False), value
+        )
         assert not set("\0\r\n") & set("".join(response.headers.values())), response
         equal(s3.keys(bucket.path), ["a"])
         s3("GET", bucket / "a", query={"tagging": ""}).ok().texts("TagSet")
     for name in "content-type", "content-disposition":
-        response = s3("GET", bucket / "a", query={f"response-{name}": injected.decode()})
+        response = s3(
+            "GET", bucket / "a", query={f"response-{name}": injected.decode()}
+        )
         assert "x-planted" not in response.headers, response
 
 
 @quick
 def quota(stage):
-    bucket, s3 = stage.bucket(volume=["--size", "2MiB", "--keep-deleted", "0"]), stage.s3
+    bucket, s3 = (
+        stage.bucket(volume=["--size", "2MiB", "--keep-deleted", "0"]),
+        stage.s3,
+    )
     equal(bucket.folder.stat().st_uid, OWNER)
     s3("PUT", bucket / "old", noise(MIB + 1000)).ok()
     with bucket.unchanged():
@@ -309,7 +392,29 @@ def quota(stage):
         copy = {"x-amz-copy-source": bucket / "old"}
         refused(s3("PUT", bucket / "copy", headers=copy), 403, "QuotaExceeded")
     # The refused uploads give their share of the quota back.
-    eventually("there is room", lambda: s3("PUT", bucket / "fits", noise(MIB // 2)).status == 200)
+    eventually(
+        "there is room",
+        lambda: s3("PUT", bucket / "fits", noise(MIB // 2)).status == 200,
+    )
+
+
+@quick
+def owner_quota_and_history(stage):
+    bucket, (name, key) = stage.bucket(volume=[]), stage.new_key()
+    s3, path = Client(stage.s3.port, key), f"{stage.root}/{bucket.name}"
+    martlet("quota", "set", path, "--user", OWNER, "--size", "2MiB")
+    eventually(
+        "the key is known", lambda: s3("PUT", bucket / "fits", noise(MIB)).status == 200
+    )
+    with bucket.unchanged():
+        refused(s3("PUT", bucket / "large", noise(8 * MIB)), 403, "QuotaExceeded")
+    changes = json.loads(martlet("changes", f"{path}/fits", "--json"))["changes"]
+    equal({(change["key"], change["user"]) for change in changes}, {(name, OWNER)})
+    # The gap before the slot of this part would exceed the quota.
+    martlet("quota", "set", path, "--user", OWNER, "--size", "20MiB")
+    s3.upload_part(
+        bucket / "parts", s3.create_upload(bucket / "parts"), 9, noise(5 * MIB)
+    )
 
 
 @quick
@@ -317,10 +422,14 @@ def missing_leader(stage):
     bucket = stage.bucket()
     with stage.gateway("--deadline", 2) as gateway:
         s3 = Client(gateway.port, stage.key)
-        eventually("a first write", lambda: s3("PUT", bucket / "old", b"old").status == 200)
+        eventually(
+            "a first write", lambda: s3("PUT", bucket / "old", b"old").status == 200
+        )
         with stopped("master"):
             refused(s3("PUT", bucket / "new", b"new"), 503)
-        eventually("the gateway serves again", lambda: s3("GET", bucket / "old").body == b"old")
+        eventually(
+            "the gateway serves again", lambda: s3("GET", bucket / "old").body == b"old"
+        )
     martlet("ls", "/")
     equal(bucket.files(), {"old": b"old"})
 
@@ -339,7 +448,9 @@ def stalled_clients(stage, count=200):
             connections.append(connection := stack.enter_context(s3.connect()))
             upload = s3.signed("PUT", bucket / f"stalled/{number}", 1 << 30).head()
             download = s3.signed("GET", bucket / "large").head()
-            connection.send([upload + piece, upload + piece, upload[:50], download][number % 4])
+            connection.send(
+                [upload + piece, upload + piece, upload[:50], download][number % 4]
+            )
         equal(s3.keys(bucket.path), ["large"])
         equal(len(s3("GET", bucket / "large").ok().body), 64 * MIB)
         refused(connections[0].receive(), 400, "RequestTimeout")
@@ -359,8 +470,15 @@ def many_connections(stage):
     bucket, s3 = stage.bucket(), stage.s3
     with ExitStack() as stack:
         connections = [stack.enter_context(s3.connect()) for _ in range(1100)]
-        head = s3.signed("PUT", bucket.path, 1, {"tagging": ""}, {"expect": "100-continue"}).head()
+        head = s3.signed(
+            "PUT", bucket.path, 1, {"tagging": ""}, {"expect": "100-continue"}
+        ).head()
         for connection in connections:
             connection.send(head)
-        equal(sorted(each.receive().status for each in connections), [100] * 1024 + [503] * 76)
-    eventually("the gateway serves again", lambda: s3("HEAD", bucket.path).status == 200)
+        equal(
+            sorted(each.receive().status for each in connections),
+            [100] * 1024 + [503] * 76,
+        )
+    eventually(
+        "the gateway serves again", lambda: s3("HEAD", bucket.path).status == 200
+    )

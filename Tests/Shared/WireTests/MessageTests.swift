@@ -25,7 +25,8 @@ extension Samples {
             + metadataChanges().map { change in
                 Sample(
                     MetadataRequest(
-                        session: name(), number: name(), firstIncomplete: name(), change: change))
+                        session: name(), number: name(), firstIncomplete: name(), change: change,
+                        author: flag() ? author() : nil))
             } + replies().map { Sample($0) }
     }
     private mutating func handshake() -> [Sample] {

@@ -294,7 +294,8 @@ extension Samples {
             .cell(.sets(.disk(name()), after: name())), .cell(.sets(.irregular, after: name())),
             .cell(.status(after: flag() ? name() : nil)),
         ]
-        return deletedQueries() + reads.map(MetadataQuery.read) + calls.map(MetadataQuery.session)
+        return accountQueries() + deletedQueries() + reads.map(MetadataQuery.read)
+            + calls.map(MetadataQuery.session)
             + orders.map(MetadataQuery.admin)
     }
     mutating func lock() -> FileLock {
@@ -303,7 +304,7 @@ extension Samples {
             first: number(), last: number(), isExclusive: flag(), process: number())
     }
     mutating func metadataChanges() -> [Change] {
-        deletedChanges() + publicationChanges() + codingChanges() + [
+        accountChanges() + deletedChanges() + publicationChanges() + codingChanges() + [
             .create(
                 Creation(
                     parent: name(), name: bytes(), kind: .symlink, mode: number(), umask: number(),
@@ -384,7 +385,7 @@ extension Samples {
     }
     mutating func replies() -> [MetadataReply] {
         outcomes().map(MetadataReply.outcome) + version6Replies() + grantReplies()
-            + deletedReplies() + publicationReplies() + codingReplies() + [
+            + accountReplies() + deletedReplies() + publicationReplies() + codingReplies() + [
                 .notLeader(flag() ? name() : nil, membership()), .bytes(bytes()),
                 .names(list { $0.bytes() }), .directory(list { $0.entry() }, atEnd: flag()),
                 .sets(list { $0.view() }),

@@ -65,9 +65,12 @@ struct ChangeJournal: Sendable {
 
     /// Puts the next batch in flight. Requires `hasBatch`.
     mutating func takeBatch() -> [JournalEntry] {
-        var bytes = 0
+        var (bytes, last) = (0, Author?.none)
         for entry in entries.prefix(Limits.journalBatch) {
             bytes += entry.change.weight
+            if let author = entry.author, exchange(&last, with: author) != author {
+                bytes += author.encodedSize
+            }
             if inFlight > 0, bytes > Limits.journalBytes { break }
             inFlight += 1
         }

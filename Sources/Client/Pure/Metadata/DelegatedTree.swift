@@ -322,7 +322,7 @@ package struct DelegatedTree: Sendable {
     /// reconstruct its effect if the session ended. `terms` are required if there is a `leaseNeed`.
     package mutating func make(
         _ change: Change, at time: Timestamp, now: Instant, isRecoverable: Bool = false,
-        terms: LeaseTerms? = nil
+        terms: LeaseTerms? = nil, by author: Author? = nil
     ) -> Local<Outcome> {
         guard session != .none, !isRefused, change.isForJournals else { return .masters }
         guard missingName(of: change) == nil else { return .masters }
@@ -357,7 +357,7 @@ package struct DelegatedTree: Sendable {
         }
         if terms != nil, case .lock(let wish, _) = change { noteEnd(of: wish.inode) }
         guard let whole = complete(change, sets: sets) else { return isOff ? .masters : .later }
-        let outcome = write(whole, at: time, isRecoverable: isRecoverable)
+        let outcome = write(whole, at: time, isRecoverable: isRecoverable, by: author)
         if case let end = cacheEnd(ofNamesMovedBy: whole, now: now), now < end {
             for place in whole.places { extendCache(of: place.parent, to: end) }
         }
@@ -431,12 +431,12 @@ package struct DelegatedTree: Sendable {
     }
 
     @discardableResult mutating func write(
-        _ change: Change, at time: Timestamp, isRecoverable: Bool = false
+        _ change: Change, at time: Timestamp, isRecoverable: Bool = false, by author: Author? = nil
     ) -> Outcome {
         // Inodes from before a correction of the date must not date new ones (M23).
         let isCorrected = lastTime > time + Limits.clockTolerance
         lastTime = isCorrected ? time : max(lastTime + Interval(nanoseconds: 1), time)
-        let entry = JournalEntry(time: lastTime, change: change)
+        let entry = JournalEntry(time: lastTime, change: change, author: author)
         let touched = tree.touched(by: change)
         let outcome = tree.execute(entry, by: session)
         guard outcome.isSuccess else { return outcome }

@@ -17,6 +17,7 @@ package struct LeaseNeed: Hashable, Sendable {
     package let kind: Kind
     /// The number of inodes that the change creates.
     package let files: UInt64
+    package var charge = OwnerCharge.nothing
 }
 
 /// The terms of the write lease under which a change is made.
@@ -24,6 +25,8 @@ package struct LeaseTerms: Hashable, Sendable {
     package let barrier: BarrierNumber
     /// The sets for new files; nil if the volume follows the cell's goal.
     package let sets: [SetID]?
+    /// Nil if no user or group has a quota in the volume.
+    package var tenure: OwnerRooms.Tenure?
 
     package init(barrier: BarrierNumber, sets: [SetID]?) {
         (self.barrier, self.sets) = (barrier, sets)
@@ -43,18 +46,27 @@ extension DelegatedTree {
         guard let first = touched.first, !crossesVolumes(touched) else { return nil }
         let volume = volume(of: first)
         guard volume != .none else { return nil }
-        var (kind, isCreation) = (LeaseNeed.Kind.call, false)
+        var (kind, creator) = (LeaseNeed.Kind.call, (user: UInt32, group: UInt32)?.none)
+        var charge = OwnerCharge.nothing
         switch change {
         case .unlock: return nil
         case .lock(let wish, _):
             guard wish.flavour == .end else { return nil }
             kind = .optional
         case .truncate, .extend, .allocate: kind = .continuation
-        case .create(let creation): isCreation = tree.child(first, creation.name) == nil
-        case .rename(_, _, _, _, _, _, let whiteout, _): isCreation = whiteout != nil
+        case .create(let new) where tree.child(first, new.name) == nil:
+            creator = (new.user, new.group)
+        case .rename(_, _, _, _, _, _, let new?, _): creator = (new.user, new.group)
+        case .setAttributes(_, let new) where new.namesOwner:
+            guard let old = try? tree.attributes(of: first) else { break }
+            charge = OwnerCharge(old.usage, to: new.newOwners(of: old))
         default: break
         }
-        return LeaseNeed(volume: volume, kind: kind, files: isCreation ? 1 : 0)
+        if let (user, group) = creator, let parent = try? tree.attributes(of: first) {
+            let owners = FileOwners(user: user, group: group, ofNewIn: parent)
+            charge = OwnerCharge(VolumeUsage(files: 1), to: owners)
+        }
+        return LeaseNeed(volume: volume, kind: kind, files: creator == nil ? 0 : 1, charge: charge)
     }
 
     /// The root of a volume has its own label, so this includes removing or renaming one.

@@ -45,7 +45,7 @@ package enum LocalFile {
         temporary.withPath { _ = unlink($0) }
         let flags = O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC
         let file = temporary.withPath { open($0, flags, mode) }
-        guard file >= 0 else { throw MartletError(errno: errno, temporary) }
+        guard file >= 0 else { throw MartletError(errno: errno, path) }
         let count = bytes.withUnsafeBytes { Glibc.write(file, $0.baseAddress, $0.count) }
         let isOwned =
             owner.map { fchown(file, $0.user, $0.group) == 0 && fchmod(file, mode) == 0 } ?? true
@@ -54,7 +54,7 @@ package enum LocalFile {
         close(file)
         guard isSynced else {
             temporary.withPath { _ = unlink($0) }
-            throw MartletError(errno: code, temporary)
+            throw MartletError(errno: code, path)
         }
         guard temporary.withPath({ old in path.withPath { rename(old, $0) } }) == 0 else {
             throw MartletError(errno: errno, path)

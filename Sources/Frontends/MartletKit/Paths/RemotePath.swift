@@ -30,8 +30,7 @@ package struct RemotePath: Sendable {
         guard !bytes.contains(0) else {
             throw MartletError(.usage, "'\(bytes.name)': a path must not contain a zero byte")
         }
-        names = bytes.split(separator: UInt8(ascii: "/")).map(Array.init)
-            .filter { $0 != [UInt8(ascii: ".")] }
+        names = bytes.pathNames.filter { $0 != [UInt8(ascii: ".")] }
         guard !names.contains([UInt8(ascii: "."), UInt8(ascii: ".")]) else {
             throw MartletError(
                 .usage, "'\(bytes.name)': '..' is not allowed in a path in the cell")
@@ -144,13 +143,18 @@ package struct RemotePath: Sendable {
             parent = try attempt("the parent directory of \(text)") { () throws(FileError) in
                 try caller.resolve(way.directoryPart, followLast: true).inode
             }
-            path = RemotePath(names: way.split(separator: UInt8(ascii: "/")).map(Array.init))
+            path = RemotePath(names: way.pathNames)
             if ["", ".", ".."].contains(path.name.text) {
                 throw MartletError(file: .isDirectory, text)
             }
         }
         throw MartletError(file: .loop, text)
     }
+}
+
+extension [UInt8] {
+    /// The components of a path, without empty ones.
+    package var pathNames: PathNames { split(separator: UInt8(ascii: "/")).map(Array.init) }
 }
 
 /// A name in a directory of the cell.

@@ -5,6 +5,7 @@
 // and then waits for the reply even if the caller is killed. A long call therefore polls its
 // caller's pending signals.
 
+import Base
 import CFuse
 import Glibc
 
@@ -12,12 +13,25 @@ func readProcessFile(_ name: String, of thread: pid_t) -> String? {
     thread > 0 ? readSmallFile("/proc/\(thread)/\(name)") : nil
 }
 
+/// The value of a line `FIELD:\tVALUE` in a file of /proc/TID.
+func readProcessField(_ field: String, in file: String, of thread: pid_t) -> String? {
+    let prefix = "\(field):\t".utf8
+    return readProcessFile(file, of: thread)?.utf8.split(separator: UInt8(ascii: "\n"))
+        .first { $0.starts(with: prefix) }.flatMap { String($0.dropFirst(prefix.count)) }
+}
+
+/// The user or group ID for file access, which is the last of the field's four.
+func readProcessID(_ field: String, of thread: pid_t) -> UInt32 {
+    readProcessField(field, in: "status", of: thread)?.split(separator: "\t").last
+        .flatMap { UInt32($0) } ?? ClientKey.nobody
+}
+
 func readSmallFile(_ path: String) -> String? {
     guard let file = fopen(path, "re") else { return nil }
     defer { fclose(file) }
-    var bytes = [UInt8](repeating: 0, count: 1 << 16)
-    let count = fread(&bytes, 1, bytes.count, file)
-    return String(decoding: bytes[..<count], as: UTF8.self)
+    return withUnsafeTemporaryAllocation(of: UInt8.self, capacity: 1 << 16) { bytes in
+        String(decoding: bytes[..<fread(bytes.baseAddress!, 1, bytes.count, file)], as: UTF8.self)
+    }
 }
 
 /// The events that interrupt a long call.

@@ -17,13 +17,9 @@ struct FuseRequest {
     var caller: (user: UInt32, group: UInt32) {
         let context = fuse_req_ctx(raw)!.pointee
         guard context.uid == .max else { return (context.uid, context.gid) }
-        // The last of the four ids is that for file access.
-        func id(_ field: String) -> UInt32 {
-            readProcessField(field, in: "status", of: thread)?.split(separator: "\t").last
-                .flatMap { UInt32($0) } ?? ClientKey.nobody
-        }
-        return (id("Uid"), id("Gid"))
+        return (readProcessID("Uid", of: thread), readProcessID("Gid", of: thread))
     }
+    var process: CallingProcess { CallingProcess(thread: thread, user: caller.user) }
     /// The user as the kernel has stated it, if it has.
     var statedUser: UInt32 { fuse_req_ctx(raw)!.pointee.uid }
 

@@ -83,9 +83,9 @@ final class ReaderPool: Sendable {
     }
 
     /// The kernel's number of the request that the calling thread is serving.
-    static var currentRequest: UInt64 {
-        pthread_getspecific(slotKey).map(RequestSlot.init)?.unique ?? 0
-    }
+    static var currentRequest: UInt64 { currentSlot?.unique ?? 0 }
+    /// Nil for a thread that serves no requests.
+    static var currentSlot: RequestSlot? { pthread_getspecific(slotKey).map(RequestSlot.init) }
 
     /// Lets a supervisor notice a stopped process, or a call that hangs. Call it periodically.
     func recordProgress() {

@@ -28,8 +28,8 @@ extension FuseOperations {
         _ request: FuseRequest, _ number: fuse_ino_t, _ command: UInt32,
         _ input: UnsafeRawBufferPointer, room: Int
     ) {
-        if command == DeletedRequest.ioctl {
-            return DeletedControl(request, on: inode(number), self).serve(input)
+        if command == UserRequest.ioctl {
+            return UserControl(request, on: inode(number), self).serve(input)
         }
         if command == SyncControl.ioctl { return syncAll(request) }
         guard let wish = Wish(command) else { return request.fail(.notImplemented) }

@@ -374,6 +374,9 @@ extension FuseOperations {
                 guard let found else { throw .noAttribute }
                 return found
             }
+            if let total = TotalsAttribute(name) {
+                return try self.value(of: total, number, request, cancellation)
+            }
             if strncmp(name, "user.", 5) == 0 {
                 try require(.read, inSnapshot: number, request, cancellation)
             }
@@ -439,6 +442,7 @@ extension FuseOperations {
             if isUnenforced(name) || isAccessList(name) && !options.hasAccessLists {
                 throw .notSupported
             }
+            if TotalsAttribute(name) != nil { throw .notPermitted }
             var wanted: ExtendedFlags = []
             if flags & MARTLET_XATTR_CREATE != 0 { wanted.insert(.create) }
             if flags & MARTLET_XATTR_REPLACE != 0 { wanted.insert(.replace) }

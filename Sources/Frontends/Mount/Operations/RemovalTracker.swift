@@ -1,4 +1,4 @@
-// Identifies the process behind each removal in a volume, and numbers its removals (V14).
+// Numbers the removals of each process in volumes (V14).
 //
 // A removal is a run of names that one process removes. It ends when the process creates a file or
 // pauses. The time that a call spends in the mount is no pause.
@@ -11,27 +11,19 @@ import Glibc
 import Platform
 
 final class RemovalTracker: Sendable {
-    private struct Process: Hashable {
-        var id: UInt32
-        var user: UInt32
-        var program: [UInt8] = []
-    }
     private struct Run {
         var number: UInt32
         var calls = 0
         var lastCall: Instant
     }
     private struct State {
-        var threads = RecentTable<pid_t, (process: Process, read: Instant)>(generation: 1_024)
-        var runs = RecentTable<Process, Run?>(generation: 1_024)
-        var creators = RecentTable<NamePlace, Process?>(generation: 4_096)
+        var runs = RecentTable<CallingProcess, Run?>(generation: 1_024)
+        var creators = RecentTable<NamePlace, CallingProcess?>(generation: 4_096)
         var lastNumber: UInt32 = 0
     }
     /// These programs make one removal, however long they wait for a user or a directory.
     private static let tools = ["rm", "find"].map { Array($0.utf8) }
     private static let longestWait = Interval.seconds(600)
-    /// The time for which a thread ID is assumed to belong to the same process.
-    private static let threadTerm = Interval.seconds(1)
 
     private let fileSystem: FileSystem
     private let state = Locked(State())
@@ -40,10 +32,10 @@ final class RemovalTracker: Sendable {
 
     func noteCreation(of name: [UInt8], in directory: InodeID, by request: FuseRequest) {
         let isTemporary = TemporaryKind(name: name) != nil && fileSystem.mayKeepDeleted(directory)
-        let creator = isTemporary ? process(of: request) : nil
-        let thread = request.thread
+        let creator = isTemporary ? request.process : nil
+        let known = CallingProcess.last(of: request.thread)
         state.withLock { state in
-            if let known = state.threads[thread] { state.runs.set(known.process, to: nil) }
+            if let known, case .some(.some) = state.runs[known] { state.runs.set(known, to: nil) }
             if isTemporary {
                 state.creators.set(NamePlace(parent: directory, name: name), to: creator)
             }
@@ -56,7 +48,7 @@ final class RemovalTracker: Sendable {
         _ body: (Remover?) throws(FileError) -> Void
     ) throws(FileError) {
         guard fileSystem.mayKeepDeleted(directory) else { return try body(nil) }
-        let (process, now) = (process(of: request), BootClock.now())
+        let (process, now) = (request.process, BootClock.now())
         let pause = Self.tools.contains(process.program) ? Self.longestWait : Remover.pause
         let remover = state.withLock { state in
             let open = state.runs[process]?.flatMap {
@@ -87,25 +79,4 @@ final class RemovalTracker: Sendable {
         }
         try body(remover)
     }
-
-    private func process(of request: FuseRequest) -> Process {
-        let (thread, user, now) = (request.thread, request.caller.user, BootClock.now())
-        if let known = state.withLock({ $0.threads[thread] }), now - known.read < Self.threadTerm,
-            known.process.user == user
-        {
-            return known.process
-        }
-        let id = readProcessField("Tgid", in: "status", of: thread).flatMap { pid_t($0) } ?? thread
-        let program = readProcessFile("comm", of: id).map { Array($0.utf8.dropLast()) }
-        let process = Process(id: UInt32(bitPattern: id), user: user, program: program ?? [])
-        state.withLock { $0.threads.set(thread, to: (process, now)) }
-        return process
-    }
-}
-
-/// The value of a line `FIELD:\tVALUE` in a file of /proc/TID.
-func readProcessField(_ field: String, in file: String, of thread: pid_t) -> String? {
-    let prefix = "\(field):\t".utf8
-    return readProcessFile(file, of: thread)?.utf8.split(separator: UInt8(ascii: "\n"))
-        .first { $0.starts(with: prefix) }.flatMap { String($0.dropFirst(prefix.count)) }
 }

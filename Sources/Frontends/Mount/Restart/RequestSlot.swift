@@ -20,6 +20,9 @@ struct RequestSlot: @unchecked Sendable {
     /// The kernel's number of the request.
     var unique: UInt64 { start.load(fromByteOffset: 8, as: UInt64.self) }
     var node: UInt64 { start.load(fromByteOffset: 16, as: UInt64.self) }
+    /// As `statedUser` and `thread` of `FuseRequest`.
+    var user: UInt32 { start.load(fromByteOffset: 24, as: UInt32.self) }
+    var thread: pid_t { start.load(fromByteOffset: 32, as: pid_t.self) }
     private func argument(at offset: Int) -> UInt32 {
         start.load(fromByteOffset: Self.headerSize + offset, as: UInt32.self)
     }

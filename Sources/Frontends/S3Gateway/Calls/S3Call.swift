@@ -154,7 +154,11 @@ extension S3Error {
                 (.accessDenied, "The mode, the ACL or a flag of a file or directory denies access.")
             case .readOnly:
                 (.accessDenied, "Snapshots, mirrors and demoted volumes are read-only.")
-            case .quota: (.quotaExceeded, "A quota is exceeded; see `martlet volume list`.")
+            case .quota:
+                (
+                    .quotaExceeded,
+                    "The quota of the volume or of the key's user or group is exceeded."
+                )
             case .noSpace: (.insufficientStorage, "The cell is full; see `martlet health`.")
             case .tooLarge: (.entityTooLarge, "The object exceeds the largest size of a file.")
             case .listTooLong, .range: (.metadataTooLarge, "The file has too much metadata.")

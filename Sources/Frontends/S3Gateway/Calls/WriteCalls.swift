@@ -119,7 +119,7 @@ extension S3Call {
             rest.removeFirst(batch.count)
             // Once the cell does not answer, waiting for each further key is of no use.
             let outage = done.last?.failure.flatMap { $0.code == .serviceUnavailable ? $0 : nil }
-            done += inParallel(batch, threads: Self.deleters) { deletion in
+            done += RequestAuthor.inParallel(batch, threads: Self.deleters) { deletion in
                 var result = deletion
                 do {
                     if let outage { throw outage }

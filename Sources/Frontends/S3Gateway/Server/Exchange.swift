@@ -60,6 +60,9 @@ final class Exchange: @unchecked Sendable {
     private let gateway: Gateway
     private var phase = Phase.new
     private var lease: SessionPool.Lease?
+    private let remote: String
+    /// Nil unless the request changes something.
+    private var author: Author?
     private var share: SharedLimit.Share?
     private var decoder: BodyDecoder?
     /// Input that has arrived before the operation could take it.
@@ -78,7 +81,8 @@ final class Exchange: @unchecked Sendable {
     private(set) var isImmediate = false
 
     /// Does not block.
-    init(_ parsed: Result<S3Request, S3Error>, in gateway: Gateway) {
+    init(_ parsed: Result<S3Request, S3Error>, from remote: String, in gateway: Gateway) {
+        self.remote = remote
         (self.gateway, id, request) = (gateway, gateway.nextRequestID(), try? parsed.get())
         switch parsed {
         case .success(let request):
@@ -100,7 +104,7 @@ final class Exchange: @unchecked Sendable {
         var output: Output
         do {
             if let failure = input.failure { throw failure }
-            output = try advance(input)
+            output = try RequestAuthor.during(author) { try advance(input) }
         } catch FileError.accessDenied where lease?.isRevoked == true {
             output = fail(AccessKeys.unknown)
         } catch {
@@ -196,10 +200,21 @@ final class Exchange: @unchecked Sendable {
 
     private func begin(_ admitted: Admission.Call, _ lease: SessionPool.Lease) throws -> Output {
         self.lease = lease
-        let (operation, length) = (admitted.operation, admitted.plan?.length)
-        guard !lease.key.isReadOnly || !operation.changes else {
-            throw S3Error(.accessDenied, "The access key is read-only.")
+        if admitted.operation.changes {
+            guard !lease.key.isReadOnly else {
+                throw S3Error(.accessDenied, "The access key is read-only.")
+            }
+            let product = admitted.request["user-agent"]?.utf8.prefix { $0 != UInt8(ascii: " ") }
+            author = Author(
+                .init(
+                    user: lease.key.owner?.user, program: product.map(Array.init) ?? [],
+                    host: Array(remote.utf8), key: lease.key.id))
         }
+        return try RequestAuthor.during(author) { try start(admitted, lease) }
+    }
+
+    private func start(_ admitted: Admission.Call, _ lease: SessionPool.Lease) throws -> Output {
+        let (operation, length) = (admitted.operation, admitted.plan?.length)
         let call = S3Call(
             request: admitted.request, store: lease.store, lifecycle: gateway.lifecycle)
         if operation.hasContent {

@@ -191,7 +191,7 @@ final class S3Connection: ChannelDuplexHandler, @unchecked Sendable {
     }
 
     private func begin(_ request: Result<S3Request, S3Error>, _ head: HTTPRequestHead?) {
-        let new = Transfer(Exchange(request, in: gateway), head)
+        let new = Transfer(Exchange(request, from: remote, in: gateway), head)
         (transfer, new.entry.isSigned) = (new, new.exchange.keyID != nil)
         if !gateway.meter.beginRequest(on: context?.channel, isSigned: new.entry.isSigned) {
             new.exchange.turnAway()

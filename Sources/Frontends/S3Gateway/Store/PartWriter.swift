@@ -20,7 +20,7 @@ package final class PartWriter: ContentWriter {
     private let name: [UInt8]
     /// The nameless file that gets the record.
     private let own: StoredFile
-    private let slot: UInt64?
+    private var slot: UInt64?
     private var cursor: WriteCursor
     /// The checksum that the upload requires of each part.
     package var algorithm: ChecksumAlgorithm? { upload.record.algorithm }
@@ -72,7 +72,13 @@ package final class PartWriter: ContentWriter {
 
     /// Must not get more than the declared length in all.
     package func write(_ bytes: UnsafeRawBufferPointer) throws {
-        try cursor.write(bytes)
+        do {
+            try cursor.write(bytes)
+        } catch FileError.quota where cursor.offset == slot {
+            // The part may fit without the gap before its slot.
+            (slot, cursor) = (nil, WriteCursor(file: own))
+            try cursor.write(bytes)
+        }
     }
 
     package func finish(_ digests: ContentDigests) throws -> PartRecord {

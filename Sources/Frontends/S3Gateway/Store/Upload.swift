@@ -307,7 +307,7 @@ extension ObjectStore {
                     let names = entries.map(\.name).filter {
                         $0.dropFirst(5) == Upload.dataName[4...]
                     }
-                    let results = inParallel(names, threads: Self.removers) { name in
+                    let results = RequestAuthor.inParallel(names, threads: Self.removers) { name in
                         Result { try remove(name) }
                     }
                     for result in results { try result.get() }

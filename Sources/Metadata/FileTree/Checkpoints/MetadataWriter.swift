@@ -22,6 +22,7 @@ package enum MetadataItem: UInt8, Comparable {
     case inquiry, failedChunk, clearedChunk
     case scheduleLock, lockClock, snapshotLock
     case keyActivity, copiedKey
+    case ownerQuota, changeCounters, changeLog, changeBlock
 
     package static func < (left: Self, right: Self) -> Bool { left.rawValue < right.rawValue }
 }

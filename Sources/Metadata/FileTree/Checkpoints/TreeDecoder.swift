@@ -1,6 +1,6 @@
 // Rebuilds a file tree from the items of a checkpoint, and validates each of them.
 //
-// Derived state (name hashes, homes, holder counts, indexes by replica set, the sum of file sizes)
+// Derived state (name hashes, homes, holder counts, indexes by replica set, totals and usage)
 // is recomputed and never read from the checkpoint.
 
 package import Base
@@ -107,6 +107,7 @@ package struct TreeDecoder: Sendable {
         guard VolumeItemDecoder.finish(&tree) else {
             throw Self.wrong("references to frozen chunks")
         }
+        guard tree.openAccounts() else { throw Self.wrong("parents of directories") }
         for chunk in tree.layers.frozen where chunk.stripe == .none {
             chunks[chunk.set, default: 0] += 1
         }
@@ -155,6 +156,7 @@ package struct TreeDecoder: Sendable {
             throw Self.wrong("name of a directory", cookie)
         }
         if !isDirectory { tree.placeLink(slot, in: InodeID(rawValue: parent)) }
+        tree.noteName(cookie, of: slot, in: InodeID(rawValue: parent))
         let entry = Dentry(cookie: cookie, inode: inode, name: name)
         let place = tree.inodes[directory].auxiliary
         guard tree.directories[place].restore(entry) else {

@@ -124,7 +124,11 @@ extension TreeEncoder {
             }
         }
         for notes in tree.volumes.notes { sum.add(notes.encode) }
-        for items in [MetadataItem.volumeStorage ... .encoding, .scheduleLock ... .snapshotLock] {
+        let later: [ClosedRange<MetadataItem>] = [
+            .volumeStorage ... .encoding, .scheduleLock ... .snapshotLock,
+            .ownerQuota ... .changeBlock,
+        ]
+        for items in later {
             writer = MetadataWriter(from: items.lowerBound)
             while let stage = writer.stage, items.contains(stage) {
                 encoder.encodeNext(of: tree, into: &writer)

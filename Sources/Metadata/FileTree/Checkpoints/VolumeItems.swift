@@ -65,6 +65,8 @@ struct VolumeItemEncoder: Sendable {
                 { $0.put($1.key, $1.volume.lockSeconds) })
         case .lockClock: writer.writeOnce(tree.snapshots.locks.clock) { $0.put($1) }
         case .snapshotLock: writer.walk(tree.snapshots.locks.all) { $0.put($1) }
+        case .ownerQuota: writer.walk(tree.volumes.limits) { $0.put($1) }
+        case .changeCounters, .changeLog, .changeBlock: tree.changes.encodeNext(into: &writer)
         case .head, .inode, .directory, .name, .target, .attributes, .place, .cuts, .session,
             .reply, .holding, .server, .disk, .set, .operations, .released, .drop, .load,
             .loadedSet, .lock, .reservation, .settings, .facts, .event, .key, .restrictedSession,
@@ -132,6 +134,10 @@ enum VolumeItemDecoder {
         case .volumeStorage, .codingSettings, .layerStamp, .stripeGroup, .stripe, .encoding:
             return try readStorage(item, &reader, &tree)
         case .scheduleLock, .lockClock, .snapshotLock: return try readLock(item, &reader, &tree)
+        case .ownerQuota:
+            let limit: OwnerLimit = try reader.get()
+            return tree.volumes[limit.key.volume] != nil && tree.volumes.limits.append(limit)
+        case .changeCounters, .changeLog, .changeBlock: return try tree.changes.read(item, &reader)
         case .head, .inode, .directory, .name, .target, .attributes, .place, .cuts, .session,
             .reply, .holding, .server, .disk, .set, .operations, .released, .drop, .load,
             .loadedSet, .lock, .reservation, .settings, .facts, .event, .key, .restrictedSession,

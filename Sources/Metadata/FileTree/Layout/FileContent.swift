@@ -69,6 +69,9 @@ extension FileTree {
             return .outdated(attributes(slot), layout(slot, first: 0, count: 0))
         }
         closeEnd(of: file.inode)
+        let author = changeSource.author
+        if let writer = file.writer { changeSource.author = writer }
+        defer { if file.writer != nil { changeSource.author = author } }
         noteContentChange(slot, isGrowth: file.end > inodes[slot].size)
         if file.isSparse { self[slot].flags.insert(.sparse) }
         // Writers' clocks may lag behind each other, so the latest write counts; but a write
@@ -98,6 +101,7 @@ extension FileTree {
     /// Voids what describes the content of a file (K43). A program that copies a file sets its
     /// extended attributes last, so only the growth of a file that was not published spares them.
     mutating func noteContentChange(_ slot: Int, isGrowth: Bool) {
+        record(.written, slot)
         var isDescribed = inodes[slot].flags.contains(.published)
         if !isGrowth, raiseContentVersion(slot), !inodes[slot].flags.contains(.rewritten) {
             isDescribed =

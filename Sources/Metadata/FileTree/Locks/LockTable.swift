@@ -83,6 +83,8 @@ package struct LockTable: Sendable {
         let internalCount = own.directories + own.ends + own.overwrites + own.placements
         return (own.directories, own.total - internalCount)
     }
+    /// The sessions that hold the delegation of a directory or of a file, in ascending order.
+    package var delegates: [SessionID] { usage.filter { $0.directories + $0.ends > 0 }.map(\.key) }
     /// Whether a session has an entry under which it can have changes that the masters lack.
     package func mayHideChanges(_ session: SessionID) -> Bool {
         usage[session].map { $0.total > $0.placements } ?? false

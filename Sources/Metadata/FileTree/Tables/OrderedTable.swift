@@ -78,6 +78,14 @@
         return leaves[place.leaf].elements[place.index]
     }
 
+    /// Reads a part of an element without a copy of the whole.
+    @inlinable package func read<Part>(_ key: Element.Key, _ part: (borrowing Element) -> Part)
+        -> Part?
+    {
+        guard let place = place(key) else { return nil }
+        return part(leaves[place.leaf].elements[place.index])
+    }
+
     @inlinable package func contains(_ key: Element.Key) -> Bool { place(key) != nil }
 
     /// Adds the element, or puts it in the place of the one with its key.

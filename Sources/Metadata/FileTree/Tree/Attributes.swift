@@ -26,7 +26,10 @@ extension FileTree {
         if let accessed = changes.accessed { record.accessed = resolve(accessed) }
         if let modified = changes.modified { record.modified = resolve(modified) }
         self[slot] = record
-        if changes.mode != nil, record.flags.contains(.accessList) { followMode(slot) }
+        if changes.mode != nil, record.flags.contains(.accessList) {
+            followMode(slot)
+            outdateChanges(of: slot)
+        }
         noteChange(slot)
         return .entry(attributes(slot))
     }
@@ -55,7 +58,10 @@ extension FileTree {
         var kept: [UInt8]? = value
         var mode = inodes[slot].mode
         if isAccessList(name) { (kept, mode) = try accept(name, value, of: slot) }
+        let isPermission = ExtendedAttribute.holdsPermissions(name)
+        let old = isPermission ? xattrs[inode].first { $0.name == name }?.value : kept
         try xattrs.set(name, to: kept, of: inode, flags)
+        if old != kept, mode == inodes[slot].mode { record(.permissions, slot) }
         self[slot].mode = mode
         noteExtendedChange(inode, slot)
         return .done
@@ -70,6 +76,7 @@ extension FileTree {
             if isAccessList(name) { return .done }
             throw .noAttribute
         }
+        if ExtendedAttribute.holdsPermissions(name) { record(.permissions, slot) }
         noteExtendedChange(inode, slot)
         return .done
     }

@@ -19,6 +19,8 @@ struct Directory: Sendable {
     private(set) var nextCookie: UInt64 = 3
     private(set) var entries = DentryTable()
     private var names = NameIndex()
+    /// Without the pending differences (Totals.swift).
+    var totals = DirectoryTotals()
 
     init(nextCookie: UInt64 = 3) { self.nextCookie = nextCookie }
 
@@ -43,11 +45,13 @@ struct Directory: Sendable {
         return nil
     }
 
-    mutating func insert(_ name: [UInt8], _ inode: InodeID) {
+    /// Returns the cookie of the new entry.
+    @discardableResult mutating func insert(_ name: [UInt8], _ inode: InodeID) -> UInt64 {
         let isLast = entries.append(nextCookie, inode, name)
         precondition(isLast, "cookies ascend")
         names.insert(NameKey(hash: NameKey.hash(name), cookie: nextCookie))
         nextCookie += 1
+        return nextCookie - 1
     }
 
     mutating func remove(_ entry: Dentry) {
@@ -67,6 +71,8 @@ struct DirectoryTable: Sendable {
     private var free: [UInt32] = []
 
     var count: Int { directories.count - free.count }
+    /// All indexes are below this.
+    var capacity: Int { directories.count }
 
     subscript(index: UInt32) -> Directory {
         _read { yield directories[Int(index)] }

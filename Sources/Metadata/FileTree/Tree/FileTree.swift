@@ -53,6 +53,16 @@ package struct FileTree: Sendable {
     @Indirect package internal(set) var history = HistoryTable()
     package internal(set) var layers = LayerTable()
     @Indirect package internal(set) var deleted = DeletedFiles()
+    @Indirect package internal(set) var changes = ChangeHistory()
+    /// The client whose command is being applied, while the cell keeps a history of changes.
+    @Indirect package var changeSource = ChangeSource.none
+    /// The inode that `create(like:)` is giving its attributes, which are no change of their own.
+    var newestSlot = 0
+    /// Memory for the encoding of one item of the history.
+    var scratch = ByteWriter()
+    /// False for a partial tree, and until a checkpoint has been read.
+    var keepsAccounts = false
+    var pendingTotals = PendingTotals()
     /// Events that the caller has not taken yet.
     var events: [VolumeEvent] = []
     /// The sum of all file sizes. It needs 128 bits because each size can reach 2^44.
@@ -72,6 +82,7 @@ package struct FileTree: Sendable {
     /// Creates a complete tree that contains only the root directory.
     package init(rootMode: UInt16, rootUser: UInt32, rootGroup: UInt32) {
         self.init(isPartial: false)
+        keepsAccounts = true
         var root = InodeRecord(generation: 0, kind: .directory)
         root.mode = rootMode & 0o7777
         root.links = 2
@@ -94,6 +105,8 @@ package struct FileTree: Sendable {
         activeContext = context
     }
     @inline(__always) mutating func endChange() { activeContext = nil }
+    @inline(__always) package var keepsChanges: Bool { hasVolumes && !changes.isEmpty }
+    @inline(__always) var recordsChanges: Bool { keepsChanges && activeContext != nil }
 
     /// Throws if the change is malformed, or if an immutable or append-only flag forbids it.
     package func validate(_ change: Change) throws(FileError) {

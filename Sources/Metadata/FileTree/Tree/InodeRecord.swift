@@ -36,6 +36,8 @@ struct InodeRecord: Sendable {
     var contentVersion: UInt32 = 0
     /// The inode has no link and no holder, and only rows of deleted files keep it (V11).
     var isHidden = false
+    /// For a directory, and for another inode with one link.
+    var hint = NameHint()
 }
 
 extension InodeRecord {
@@ -79,7 +81,7 @@ extension InodeRecord {
     }
 }
 
-/// The encoding omits the volume, the home and `isHidden`.
+/// The encoding omits the volume, the home, the hint and `isHidden`.
 extension InodeRecord: Coded {
     func encode(into writer: inout ByteWriter) {
         writer.write(coded.kind)

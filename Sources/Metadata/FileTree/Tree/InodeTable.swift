@@ -62,6 +62,8 @@ struct InodeTable: Sendable {
         if !record.flags.isDisjoint(with: .settable) { hasFlagged = true }
         return exchange(&records[slot], with: record)
     }
+    /// No total or index depends on a hint.
+    mutating func setHint(_ hint: NameHint, at slot: Int) { records[slot].hint = hint }
     /// Takes the slot for a new inode. `id` is a reserved inode number to use.
     fileprivate mutating func allocate(as id: InodeID?) -> Int {
         count += 1
@@ -179,7 +181,14 @@ extension FileTree {
         if old.usage.bytes != new.usage.bytes {
             fileBytes = fileBytes - UInt128(old.usage.bytes) + UInt128(new.usage.bytes)
         }
+        if keepsAccounts {
+            countTotals(slot, from: old, to: new)
+            volumes.countOwners(from: old, to: new)
+        }
         guard hasVolumes else { return }
+        if old.kind != nil, new.kind != nil, !old.hasPermissions(of: new) {
+            record(.permissions, slot)
+        }
         if old.volume != new.volume || old.kind != new.kind {
             volumes.count(used: old.charge, in: old.volume, &-)
             volumes.count(used: new.charge, in: new.volume, &+)

@@ -21,6 +21,11 @@ extension FileTree {
         return homes.directories(of: inode).contains { isOpen($0.directory, to: key) }
     }
 
+    /// Whether one of two directories contains the other.
+    package func overlap(_ one: InodeID, _ other: InodeID) -> Bool {
+        ancestors(of: one).contains(other) || ancestors(of: other).contains(one)
+    }
+
     /// Whether a searchable path leads from the key's directory to this one. The check is needed
     /// because inode numbers can be guessed.
     private func isOpen(_ directory: InodeID, to key: ClientKey) -> Bool {

@@ -26,10 +26,12 @@ extension FileTree {
         directories[inodes[slot].auxiliary].find(name)
     }
 
-    mutating func insertName(_ slot: Int, _ name: [UInt8], _ inode: InodeID) {
-        directories[inodes[slot].auxiliary].insert(name, inode)
+    /// Returns the cookie of the new entry.
+    mutating func insertName(_ slot: Int, _ name: [UInt8], _ inode: InodeID) -> UInt64 {
+        let cookie = directories[inodes[slot].auxiliary].insert(name, inode)
         self[slot].size += 1
         touch(slot)
+        return cookie
     }
 
     mutating func removeName(_ slot: Int, _ entry: Dentry) {
@@ -119,7 +121,8 @@ extension FileTree {
         if creation.kind == .symlink {
             targets.insert(SymlinkTarget(inode: inode, target: creation.target))
         }
-        insertName(parent, creation.name, inode)
+        noteName(insertName(parent, creation.name, inode), of: slot, in: creation.parent)
+        self.record(.created, slot, at: Place(parent, creation.name))
         if delegatesFile {
             if hasRoom { locks.add(HeldLock(session: session, lock: .file(inode))) }
         } else if creation.isHeld, context.isReplay || inodes.isPartial || inherited.lists.isEmpty {
@@ -179,14 +182,15 @@ extension FileTree {
     mutating func addLink(_ slot: Int, _ parent: Int, _ name: [UInt8], replacing old: Dentry? = nil)
     {
         let (inode, directory) = (inodes.id(slot), inodes.id(parent))
-        self[slot] = homes.link(inode, inodes[slot], to: directory)
+        addHome(directory, of: slot)
         recount(inode)
         noteChange(slot)
         if let old {
+            record(.removed, known(old), at: Place(parent, name))
             replaceName(parent, old, with: inode)
-        } else {
-            insertName(parent, name, inode)
         }
+        noteName(old?.cookie ?? insertName(parent, name, inode), of: slot, in: directory)
+        record(.created, slot, at: Place(parent, name))
         if hasVolumes { Conversions.noteEntry(of: slot, in: parent, &self) }
     }
 
@@ -214,6 +218,7 @@ extension FileTree {
     mutating func removeEntry(_ old: Dentry, from parent: Int, _ holders: [SessionID], keeps: Bool)
     {
         if keeps { DeletedFiles.keep(old, in: parent, &self) }
+        record(.removed, known(old), at: Place(parent, old.name))
         removeName(parent, old)
         dropLink(old, from: parent, holders)
     }
@@ -234,7 +239,7 @@ extension FileTree {
             self[parent].links -= 1
             return DeletedFiles.dispose(of: entry.inode, &self)
         }
-        self[slot] = homes.unlink(entry.inode, inodes[slot], from: inodes.id(parent))
+        removeHome(inodes.id(parent), of: slot)
         defer { recount(entry.inode) }
         noteChange(slot)
         // A conversion would not notice that the only link is now outside its volume.

@@ -212,42 +212,6 @@ extension FileTree {
         return endsLeases ? [request.inode] : []
     }
 
-    /// One path for each inode, empty if it has none within `limit` bytes. Scans each directory
-    /// on these paths once.
-    package func paths(of wanted: [InodeID], limit: Int) -> [[UInt8]] {
-        var children: [InodeID: Set<InodeID>] = [:]
-        for var inode in wanted {
-            while let parent = directory(containing: inode),
-                children[parent, default: []].insert(inode).inserted
-            {
-                inode = parent
-            }
-        }
-        var names: [InodeID: [UInt8]] = [:]
-        for (parent, inside) in children {
-            guard let slot = inodes.find(parent) else { continue }
-            for entry in directory(slot).entries.entries(of: inside) {
-                names[entry.inode] = entry.name
-            }
-        }
-        return wanted.map { start in
-            var (inode, path) = (start, [UInt8]())
-            while path.count <= limit, let name = names[inode],
-                let parent = directory(containing: inode)
-            {
-                path = [UInt8(ascii: "/")] + name + path
-                inode = parent
-            }
-            return inode == .root && path.count <= limit ? path : []
-        }
-    }
-
-    private func directory(containing inode: InodeID) -> InodeID? {
-        guard inode != .root, let slot = inodes.find(inode) else { return nil }
-        if inodes[slot].kind == .directory { return InodeID(rawValue: inodes[slot].place) }
-        return home(of: inode) ?? homes.directories(of: inode).first?.directory
-    }
-
     /// `files` counts all inodes but directories. `fileBytes` saturates at 2^64 - 1.
     package var counts: (files: UInt64, directories: UInt64, fileBytes: UInt64) {
         let directories = UInt64(directories.count)

@@ -77,26 +77,32 @@ extension FileTree {
         _ replaced: Dentry?, _ holders: [SessionID]
     ) {
         if let replaced { DeletedFiles.keep(replaced, in: target, isReplaced: true, &self) }
+        if let replaced { record(.removed, known(replaced), at: Place(target, newName)) }
+        record(.moved, known(entry), at: Place(target, newName), from: Place(source, entry.name))
         removeName(source, entry)
-        if let replaced {
-            replaceName(target, replaced, with: entry.inode)
-        } else {
-            insertName(target, newName, entry.inode)
-        }
-        setParent(entry.inode, from: source, to: target)
+        if let replaced { replaceName(target, replaced, with: entry.inode) }
+        let cookie = replaced?.cookie ?? insertName(target, newName, entry.inode)
+        setParent(entry.inode, from: source, to: target, cookie)
         if let replaced { dropLink(replaced, from: target, holders) }
     }
 
     private mutating func exchange(_ source: Int, _ entry: Dentry, _ target: Int, _ other: Dentry) {
+        record(
+            .exchanged, known(entry), at: Place(target, other.name), from: Place(source, entry.name)
+        )
         replaceName(source, entry, with: other.inode)
         replaceName(target, other, with: entry.inode)
-        setParent(entry.inode, from: source, to: target)
-        setParent(other.inode, from: target, to: source)
+        setParent(entry.inode, from: source, to: target, other.cookie)
+        setParent(other.inode, from: target, to: source, entry.cookie)
     }
 
     /// Updates an inode whose entry moved to another directory, or within one.
-    private mutating func setParent(_ inode: InodeID, from source: Int, to target: Int) {
+    private mutating func setParent(
+        _ inode: InodeID, from source: Int, to target: Int, _ cookie: UInt64
+    ) {
         guard let slot = inodes.find(inode) else { preconditionFailure("a name leads to an inode") }
+        defer { noteName(cookie, of: slot, in: inodes.id(target)) }
+        outdateChanges(of: slot)
         noteChange(slot)
         if hasVolumes { Conversions.noteEntry(of: slot, in: target, &self) }
         guard inodes[slot].kind == .directory else {

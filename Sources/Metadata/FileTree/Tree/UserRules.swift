@@ -235,7 +235,7 @@ extension FileTree {
             guard let old = found(inode) else { return true }
             return key.userRights(on: old) { accessEntries(of: inode) }.contains(.write)
         case .unlock: return true
-        // `DeletedAccess` has checked the file. A link does not write to it.
+        // `TreeAccess` has checked the file. A link does not write to it.
         case .volume(.restoreDeleted(let undeletion)):
             return allowsNames(in: undeletion.place.parent, key)
         default: return touched(by: change).allSatisfy { allows(.write, $0) }

@@ -142,6 +142,8 @@ extension FileTree {
         let slot = try slot(new.inode)
         var version = version
         version.record.flags.subtract(.settable)
+        newestSlot = slot
+        defer { newestSlot = 0 }
         copyAttributes(of: version, to: slot)
         return slot
     }
@@ -153,8 +155,13 @@ extension FileTree {
         (new.accessed, new.modified) = (old.modified, old.modified)
         let kept: InodeFlags = context.rules.has(.safeDefaults) ? [.sparse, .linkable] : .sparse
         new.flags = old.flags.subtracting(kept).union(new.flags.intersection(kept))
-        self[slot] = new
+        func lists(_ all: [ExtendedAttribute]) -> [ExtendedAttribute] {
+            all.filter { ExtendedAttribute.holdsPermissions($0.name) }
+        }
+        let hasNewLists = lists(xattrs[inodes.id(slot)]) != lists(version.extended)
         xattrs.replace(version.extended, of: inodes.id(slot))
+        if hasNewLists, new.hasPermissions(of: inodes[slot]) { record(.permissions, slot) }
+        self[slot] = new
         recount(inodes.id(slot))
     }
 
@@ -170,6 +177,7 @@ extension FileTree {
         if action != .create {
             _ = try discardContent(slot, from: 0)
             raiseContentVersion(slot)
+            record(.written, slot)
         }
         share(
             old.record, of: old.inode, through: row.key.through, with: slot,

@@ -168,7 +168,10 @@ package struct Conversions: Sendable {
         state.isExclusive = isExclusive
         tree.conversions.running.insert(state)
         tree.conversions.visits.insert(Visit(volume.id, .walking, volume.root))
-        if isRemoval { tree.volumes.beginRemoval(of: volume.id) }
+        if isRemoval {
+            tree.volumes.beginRemoval(of: volume.id)
+            tree.changes.remove(volume.id, from: volume.parent)
+        }
         walk(volume.id, limit: 1, &tree)
     }
 

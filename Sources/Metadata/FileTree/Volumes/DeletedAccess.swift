@@ -2,28 +2,7 @@
 
 package import Base
 
-/// The deleted files of a tree as one caller sees them.
-package struct DeletedAccess {
-    let tree: FileTree
-    let base: InodeID
-    let session: SessionID
-    private let scope: UserScope
-    private let key: ClientKey?
-    /// Before log format 4, only the present place of a row counts.
-    private let checksOrigin: Bool
-
-    package init(
-        _ tree: FileTree, _ scope: UserScope = UserScope(), key: ClientKey? = nil,
-        session: SessionID = .none, rules: Rules
-    ) {
-        (self.tree, self.key, self.session) = (tree, key, session)
-        self.scope = key?.account?.scope(below: scope.base) ?? scope
-        base = scope.base == .root ? key?.root ?? .root : scope.base
-        checksOrigin = rules.has(.deletedOrigins)
-    }
-
-    private var isUnrestricted: Bool { key == nil && scope.user == 0 && base == .root }
-
+extension TreeAccess {
     // MARK: Rows
 
     /// The row without its path; nil if the caller must not see it.
@@ -104,41 +83,6 @@ package struct DeletedAccess {
     }
 
     // MARK: Directories
-
-    /// The directory may be live or deleted.
-    private func userHas(_ wanted: Rights, on directory: InodeID) -> Bool {
-        guard scope.user != 0 else { return true }
-        guard
-            let version = tree.inodes.find(directory).map(tree.version)
-                ?? tree.deleted.row(of: directory)?.copy.first
-        else { return false }
-        // An owner could change the mode, and a read-only directory must get its entries back.
-        let wanted = version.record.user == scope.user ? wanted.subtracting(.write) : wanted
-        return version.allows(wanted, to: scope)
-    }
-
-    /// Whether the directories, innermost first, lead to the base, and the user may search them.
-    private func isSearchable(_ directories: some Sequence<InodeID>) -> Bool {
-        for directory in directories {
-            guard userHas(.search, on: directory) else { return false }
-            if directory == base { return true }
-        }
-        return false
-    }
-
-    /// The attributes of a live directory that the caller may search.
-    func enter(_ directory: InodeID) throws(FileError) -> Attributes {
-        guard !directory.isHistorical else { throw .readOnly }
-        if let key {
-            guard let rights = tree.rights(on: directory, with: key, by: session) else {
-                throw .stale
-            }
-            guard rights.contains(.search) else { throw .accessDenied }
-        }
-        let found = tree.attributes(try tree.directorySlot(directory))
-        guard isSearchable(tree.ancestors(of: directory)) else { throw .accessDenied }
-        return found
-    }
 
     func obstacle(toNamesIn directory: Attributes) -> DirectoryProbe.Obstacle? {
         if tree.volumes.isReadOnly(directory.volume, for: session) { return .mirror }

@@ -287,12 +287,7 @@ extension DeletedFiles {
             var version = tree.version(try tree.directorySlot(model))
             version.extended.removeAll { !tree.isAccessList($0.name) }
             version.record.modified = tree.context.time
-            if undeletion.scope.user != 0 {
-                version.record.user = undeletion.scope.user
-                if !undeletion.scope.groups.contains(version.record.group) {
-                    version.record.group = undeletion.scope.groups.first ?? ClientKey.nobody
-                }
-            }
+            version.record = undeletion.directory(like: version.record)
             let slot = try tree.create(like: version, place, by: session)
             return .entry(tree.attributes(slot))
         case .deleted(let key):

@@ -2,7 +2,7 @@
 
 package import Base
 
-extension DeletedAccess {
+extension TreeAccess {
     /// The encoded size of an entry without its path and its client is below this.
     private static let entrySize = 256
 
@@ -14,14 +14,11 @@ extension DeletedAccess {
         let (slash, limit) = ([UInt8(ascii: "/")], Limits.symlinkTarget)
         let top = tree.paths(of: [base], limit: limit)[0]
         let wanted = top + path.split(separator: slash[0]).flatMap { slash + $0 }
-        func isWithin(_ inner: [UInt8], _ outer: [UInt8]) -> Bool {
-            (inner + slash).starts(with: outer + slash)
-        }
         guard let start = firstRow(from: first, near: path) else { return ([], nil) }
         let scanned = Array(tree.deleted.rows.elements(from: start).prefix(Limits.purgedNames + 1))
         guard let volume = scanned.first?.key.volume else { return ([], nil) }
         let root = tree.paths(of: [tree.volumes[volume]?.root ?? .root], limit: limit)[0]
-        guard isWithin(root, wanted) || isWithin(wanted, root) else {
+        guard root.isWithin(wanted) || wanted.isWithin(root) else {
             return ([], DeletedKey(volume: volume, number: .max))
         }
         let rows = scanned.prefix(Limits.purgedNames).prefix { $0.key.volume == volume }
@@ -33,7 +30,13 @@ extension DeletedAccess {
                 slash + $0.place.name
             }
             let full = starts[index] + names
-            guard isWithin(full, wanted), var entry = entry(for: row) else { continue }
+            guard full.isWithin(wanted), var entry = entry(for: row) else { continue }
+            // Below a directory that it may only search, a user knows only the names that it gives.
+            if scope.user != 0, !entry.isOwn {
+                let depth = full.dropFirst(wanted.count).count { $0 == slash[0] }
+                let between = tree.deleted.directories(around: row, tree).prefix(depth)
+                guard between.allSatisfy({ userHas(.read, on: $0.inode) }) else { continue }
+            }
             room -= full.count + entry.origin.client.utf8.count + Self.entrySize
             guard room >= 0 || entries.isEmpty else { return (entries, row.key) }
             entry.file.path = Array(full.dropFirst(top.count))

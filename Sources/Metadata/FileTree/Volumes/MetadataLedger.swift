@@ -191,7 +191,8 @@ extension FileTree {
     package var metadataBytes: UInt64 {
         let rows: UInt64 = UInt64(deleted.count) * Cost.deletedRow + history.bytes
         let coded = UInt64(stripes.count) * Cost.stripe
-        return inodes.count * Cost.inode + rows + coded + volumes.ledger.surchargeBytes
+        let others: UInt64 = volumes.ledger.surchargeBytes + UInt64(changes.size)
+        return inodes.count * Cost.inode + rows + coded + others
     }
 
     /// The share of the inode slots that is in use. The bits above 32 mark objects in snapshots.

@@ -28,6 +28,8 @@ extension FileTree {
             let new = bytes ?? volumes.metadataLimit(of: volumes[id]?.parent ?? .none)
             return new < volumes.metadataLimit(of: id) ? id : nil
         case .setStorage(let id, let new): return volumes.movesData(of: id, to: new) ? id : nil
+        case .limitOwner(let id, let owner, let quota):
+            return tightens(quota, of: owner, in: id) ? id : nil
         case .mirror(let id, .some): return volumes[id]?.mirror?.receiver == session ? nil : id
         default: return nil
         }
@@ -201,6 +203,8 @@ extension FileTree {
         case .keepSourceSettings(let id, let bytes):
             volumes.annotate(try active(id).id) { $0.sourceSettings = bytes }
         case .setStorage(let id, let options): try setStorage(options, of: id)
+        case .limitOwner(let id, let owner, let quota): try limit(owner, in: id, to: quota)
+        case .keepChanges(let id, let retention): try keepChanges(of: id, retention)
         default: preconditionFailure("not an operator's change")
         }
     }
@@ -239,6 +243,10 @@ extension FileTree {
         volumes.counters.volume = id
         let volume = Volume(id: id, root: directory, parent: self.volume(of: directory))
         volumes.insert(volume)
+        if context.rules.has(.safeDefaults) {
+            let (outer, time) = (changes.retention(of: volume.parent), context.time)
+            changes.set(outer.isOn ? outer : .standard, of: id, at: time, isNew: true)
+        }
         Conversions.begin(volume, isRemoval: false, &self)
     }
 
@@ -255,6 +263,7 @@ extension FileTree {
             ($0.settings, $0.mirror, $0.supplement) = (VolumeSettings(), nil, Volume.Supplement())
             ($0.storage, $0.lockSeconds) = (StorageOptions(), 0)
         }
+        for limit in Array(volumes.limits(in: id)) { volumes.limits.remove(limit.key) }
         Conversions.begin(volume, isRemoval: true, &self)
     }
 

@@ -107,6 +107,9 @@ extension FileTree {
                 volume(of: request.publication.parent),
                 VolumeUsage(files: UInt64(request.publication.directories.count))
             )
+        // Only the quotas of the new owners can refuse it.
+        case .setAttributes(let inode, let new) where new.namesOwner:
+            (volume(of: inode), .zero)
         case .volume(.cloneContent(let source, let target)):
             (volume(of: target), usage(cloningContentOf: source.inode))
         case .volume(.acquire(let volume, _, let need)): (volume, need)
@@ -127,6 +130,9 @@ extension FileTree {
         guard let (volume, need) = charge(of: change) else { return .fits }
         let isClaim = if case .volume(.claim) = change { true } else { false }
         if !isClaim, volumes.rewriter(of: volume) == session { return .fits }
+        guard volumes.limits.isEmpty || fitsOwners(change, need, in: volume, without: []) else {
+            return .exceeds
+        }
         return volumes.verdict(on: need, in: volume)
     }
     /// Whether the change would fit without the orphans that have changed since a time. A client
@@ -136,26 +142,39 @@ extension FileTree {
         _ change: Change, withoutOrphansSince time: Timestamp, isOpen: ((InodeID) -> Bool)? = nil
     ) -> Bool {
         guard let (volume, need) = charge(of: change) else { return true }
-        return rooms(in: volume, withoutOrphansSince: time, isOpen: isOpen).allSatisfy {
-            $0.free.covers(need)
-        }
+        let rooms = rooms(in: volume, withoutOrphansSince: time, isOpen: isOpen)
+        guard rooms.allSatisfy({ $0.free.covers(need) }) else { return false }
+        guard volumes.limitsOwners(in: volume) else { return true }
+        let released = recentOrphans(around: volume, since: time, isOpen: isOpen)
+        return fitsOwners(change, need, in: volume, without: released)
     }
     /// What each enclosing quota would leave without those orphans.
     func rooms(
         in volume: VolumeID, withoutOrphansSince time: Timestamp, isOpen: ((InodeID) -> Bool)? = nil
     ) -> [DirectoryProbe.Room] {
         let limited = volumes.chain(volume).filter { $0.volume.settings.quota != .unlimited }
-        guard let outermost = limited.last?.key else { return [] }
-        let held = volumes.ledger.orphans(limit: Limits.sessions) { volumes.covers(outermost, $0) }
-        let recent = held.compactMap { inode -> InodeRecord? in
-            guard let slot = inodes.find(inode), inodes[slot].changed >= time else { return nil }
-            let stays = inodes[slot].flags.contains(.linkable) && isOpen?(inode) == true
-            return stays ? nil : inodes[slot]
-        }
+        let recent =
+            limited.isEmpty ? [] : recentOrphans(around: volume, since: time, isOpen: isOpen)
         return limited.map { entry in
             let used = recent.filter { volumes.covers(entry.key, $0.volume) }
                 .reduce(volumes.committed(entry)) { $0 - $1.usage }
             return DirectoryProbe.Room(entry.key, free: entry.volume.settings.quota - used)
+        }
+    }
+
+    /// Those orphans, in the outermost volume that has a quota which applies to this one.
+    func recentOrphans(around volume: VolumeID, since time: Timestamp, isOpen: ((InodeID) -> Bool)?)
+        -> [InodeRecord]
+    {
+        let limited = volumes.chain(volume).filter {
+            $0.volume.settings.quota != .unlimited || volumes.hasLimits(in: $0.key)
+        }
+        guard let outermost = limited.last?.key else { return [] }
+        let held = volumes.ledger.orphans(limit: Limits.sessions) { volumes.covers(outermost, $0) }
+        return held.compactMap { inode -> InodeRecord? in
+            guard let slot = inodes.find(inode), inodes[slot].changed >= time else { return nil }
+            let stays = inodes[slot].flags.contains(.linkable) && isOpen?(inode) == true
+            return stays ? nil : inodes[slot]
         }
     }
 
@@ -187,10 +206,13 @@ extension FileTree {
             let allowance = leases.grant(
                 need, in: volume, to: session, number: number, inodeRoom: room, &volumes)
             let own = volumes.setClass(of: volume)
-            return .leased(
-                WriteLease(
-                    volume: volume, barrier: volumes.leaseBarrier(of: volume),
-                    allowance: allowance, goal: own == .cell ? 0 : max(1, own.goal)))
+            var lease = WriteLease(
+                volume: volume, barrier: volumes.leaseBarrier(of: volume), allowance: allowance,
+                goal: own == .cell ? 0 : max(1, own.goal))
+            // A rewrite that stopped half-way would leave neither the old tree nor the new one.
+            lease.limitsOwners =
+                volumes.limitsOwners(in: volume) && volumes.rewriter(of: volume) != session
+            return .leased(lease)
         case .release(let volume, let number):
             if let lease = leases.lease(of: session, in: volume), lease.number <= number {
                 leases.remove(lease, &volumes)
@@ -278,6 +300,7 @@ extension VolumeChange {
             return VolumeSnapshot.isName(name) && origin.isValid && identity != 0 ? nil : .invalid
         case .claim(.clone(let place, _, _)?): return nameFault(place.name)
         case .setStorage(_, let options): return options.isValid ? nil : .invalid
+        case .keepChanges(_, let retention): return retention.isValid ? nil : .invalid
         case .schedule(_, let schedule, _): return schedule.isWithinLimit ? nil : .invalid
         case .lockSnapshot(_, let seconds): return seconds > 0 ? nil : .invalid
         case .hold(_, let tag, _): return VolumeSnapshot.isName(tag) ? nil : .invalid

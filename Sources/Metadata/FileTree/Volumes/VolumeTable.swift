@@ -56,6 +56,8 @@ package struct VolumeTable: Sendable {
     var claims = ClaimTable()
     @Indirect var notes = OrderedTable<VolumeNotes>()
     @Indirect var ledger = MetadataLedger()
+    var owners = OwnerLedger()
+    var limits = OrderedTable<OwnerLimit>()
 
     // MARK: Queries
 
@@ -193,12 +195,14 @@ package struct VolumeTable: Sendable {
     }
     mutating func forget(_ id: VolumeID) {
         notes.remove(id)
+        owners.move(id, from: enclosing(id), to: [])
         index.replace(entries.remove(id)?.volume, with: nil)
     }
 
     mutating func setParent(of id: VolumeID, to parent: VolumeID) {
         guard let entry = entries[id] else { return }
         let barrier = barrier(of: id)
+        owners.move(id, from: enclosing(entry.volume.parent), to: enclosing(parent))
         countNested(used: entry.used, reserved: entry.reserved, in: entry.volume.parent, &-)
         countNested(used: entry.used, reserved: entry.reserved, in: parent, &+)
         update(id) { ($0.parent, $0.barrier) = (parent, barrier) }

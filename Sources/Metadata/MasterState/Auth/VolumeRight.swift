@@ -39,7 +39,8 @@ extension FileTree {
         switch change {
         case .create(let directory): return isManaged(directory: directory, by: key) ? nil : .stale
         case .configure(let id, _), .remove(let id), .snapshot(let id, _, _, _),
-            .schedule(let id, _, _), .reapplyGoal(let id), .setStorage(let id, _):
+            .schedule(let id, _, _), .reapplyGoal(let id), .setStorage(let id, _),
+            .limitOwner(let id, _, _), .keepChanges(let id, _):
             subjects = [id]
         case .removeSnapshot(let id), .hold(let id, _, _):
             subjects = [snapshots[id]?.volume ?? .none]
@@ -64,7 +65,7 @@ extension FileTree {
         // The first code raises the minimum protocol version of the whole cell.
         case .setStorage(_, let options) where options.ownCode != nil && !hasCodes: [.admin]
         case .create, .configure, .remove, .removeSnapshot, .schedule(_, _, nil), .reapplyGoal,
-            .setStorage, .purge:
+            .setStorage, .purge, .limitOwner, .keepChanges:
             [.volumes, .admin]
         // A lock takes space that no client key can free.
         case .lockSnapshot(_, let seconds): seconds <= Limits.administratorLock ? [.admin] : []

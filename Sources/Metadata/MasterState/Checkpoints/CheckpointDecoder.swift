@@ -81,7 +81,7 @@ package struct CheckpointDecoder: Sendable {
             .frozenChunk, .reference, .deletedName, .volumeSupplement, .snapshotOrigin, .claim,
             .concurrentConversion, .conversionVisit, .linkConflict, .volumeNotes, .volumeStorage,
             .codingSettings, .layerStamp, .stripeGroup, .stripe, .encoding, .scheduleLock,
-            .lockClock, .snapshotLock:
+            .lockClock, .snapshotLock, .ownerQuota, .changeCounters, .changeLog, .changeBlock:
             try tree.read(item, &reader)
         case .session:
             session = try state.sessions.readSession(&reader)

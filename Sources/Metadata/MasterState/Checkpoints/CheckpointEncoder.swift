@@ -75,7 +75,7 @@ package struct CheckpointEncoder: Sendable {
             .frozenChunk, .reference, .deletedName, .volumeSupplement, .snapshotOrigin, .claim,
             .concurrentConversion, .conversionVisit, .linkConflict, .volumeNotes, .volumeStorage,
             .codingSettings, .layerStamp, .stripeGroup, .stripe, .encoding, .scheduleLock,
-            .lockClock, .snapshotLock:
+            .lockClock, .snapshotLock, .ownerQuota, .changeCounters, .changeLog, .changeBlock:
             tree.encodeNext(into: &writer)
         case .session, .reply: encodeSession()
         case .server: writer.walk(state.cluster.servers) { $1.encode(into: &$0) }

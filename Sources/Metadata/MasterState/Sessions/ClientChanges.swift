@@ -37,7 +37,7 @@ extension MasterState {
     private func permitted(_ change: Change, by session: SessionID) throws(FileError) -> Change {
         var change = change
         if case .volume(let inner) = change, let scope = inner.undeletion?.scope {
-            change = .volume(try deletedFiles(in: scope, for: session).permitted(inner))
+            change = .volume(try access(in: scope, for: session).permitted(inner))
         }
         var key = keys.key(of: session)
         if case .volume(.acquire(let id, _, _)) = change, rules.has(.concurrentConversions) {
@@ -165,7 +165,12 @@ extension MasterState {
 
     /// Replays a journal. A refused entry ends the session and the rest of the journal (K16).
     private mutating func replay(_ entries: [JournalEntry], by session: SessionID) -> Outcome {
-        for entry in entries where !replay(entry, by: session).isSuccess {
+        let own = tree.changeSource.author
+        for entry in entries {
+            if tree.keepsChanges, entry.change.hasAuthor {
+                tree.changeSource.author = entry.author ?? own
+            }
+            if replay(entry, by: session).isSuccess { continue }
             expire(session)
             return .sessionDead
         }
@@ -262,9 +267,9 @@ extension MasterState {
 
     // MARK: Queries
 
-    /// The deleted files that a session reaches with its key.
-    package func deletedFiles(in scope: UserScope, for session: SessionID) -> DeletedAccess {
-        DeletedAccess(tree, scope, key: keys.key(of: session), session: session, rules: rules)
+    /// The tree as a session sees it with its key.
+    package func access(in scope: UserScope, for session: SessionID) -> TreeAccess {
+        TreeAccess(tree, scope, key: keys.key(of: session), session: session, rules: rules)
     }
 
     /// The lowest version of the fence list that a write lease waits for.

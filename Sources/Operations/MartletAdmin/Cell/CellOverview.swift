@@ -19,6 +19,7 @@ package struct CellOverview: Sendable {
     package var gray = GrayFaults()
     package var space = SpaceFacts()
     package var hosts = HostFacts()
+    package var owners = CrowdedOwners()
     /// The bytes of other programs on the file systems of the disks that they have filled.
     package var otherFiles: [DiskID: UInt64] = [:]
     /// The network addresses that accept connections although their servers are down.

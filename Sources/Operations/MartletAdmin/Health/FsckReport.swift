@@ -15,13 +15,14 @@ package struct FsckReport: Report {
     private let losses: LostFiles
     private let goals: GoalFindings
     private let stripes: StripeFindings
+    private let accounts: AccountFindings
     /// Includes at least the irregular sets.
     private let overview: CellOverview
     private let checked: Int
     private let repair: Bool
 
     package var isClean: Bool {
-        left.isEmpty && losses.isClean && goals.isClean && stripes.isClean
+        left.isEmpty && losses.isClean && goals.isClean && stripes.isClean && accounts.isClean
     }
     package var hasFindings: Bool { !found.isEmpty || goals.repaired + stripes.repaired > 0 }
 
@@ -50,6 +51,7 @@ package struct FsckReport: Report {
         losses = try LostFiles(admin, all: true)
         goals = try GoalFindings(admin.fileSystem, repairSeconds: secondsLeft)
         stripes = try StripeFindings(storage, admin, repairSeconds: secondsLeft)
+        accounts = try AccountFindings(admin)
         (self.found, self.left, self.overview) = (found, left, overview)
         repair = repairSeconds != nil
     }
@@ -118,8 +120,9 @@ package struct FsckReport: Report {
             + (losses.waiting.isEmpty
                 ? "" : "; \(counted(losses.waiting.count, "file")) cannot be read in full")
             + (losses.progress.map { "; " + $0 } ?? "") + goals.summary + stripes.summary
+            + accounts.summary
         let head =
-            (files + advice + goals.lines(show) + stripes.lines(overview)).joined()
+            (files + advice + goals.lines(show) + stripes.lines(overview) + accounts.lines).joined()
             + "\(checked) sets checked"
             + (trash == 0 ? "" : " (\(trash) stray replicas are retained)")
         if left.isEmpty {
@@ -155,7 +158,7 @@ package struct FsckReport: Report {
             "trash": Self.trash(overview), "findings": list,
             "files": losses.failing.flatMap(\.json),
             "unchecked_files": losses.unchecked, "below_goal": goals.json,
-            "stripes": stripes.json(overview, losses),
+            "stripes": stripes.json(overview, losses), "wrong_totals": accounts.json,
         ])
     }
 }

@@ -103,6 +103,7 @@ extension CellOverview {
                         + Amounts.duration(UInt64(key.seconds))
                         + " and is used by \(counted(key.sessions, "client"))")
             }
+        case .ownerNearlyFull: owners.faults
         case .mirrorStale: diagnostics.staleMirrors.map(\.staleness)
         default: diagnostics.volumes.compactMap { $0.fault(code) }
         }

@@ -51,6 +51,7 @@ package struct HealthReport: PlainReport {
         if case .grayFaults(let gray) = try admin.reply(to: .grayFaults) { overview.gray = gray }
         if case .space(let space) = try admin.reply(to: .space) { overview.space = space }
         overview.hosts = try admin.hosts(of: overview)
+        overview.owners = try CrowdedOwners(admin)
         overview.otherFiles = overview.findOtherFiles(in: admin.target)
         overview.listening = overview.findListeners()
         try self.init(
@@ -104,7 +105,8 @@ package struct HealthReport: PlainReport {
                 files: affected[finding.code] ?? [])
         }
         let isCritical = lines.contains { $0.severity == .critical }
-        level = isCritical ? .critical : lines.isEmpty ? .ok : .warning
+        level =
+            isCritical ? .critical : lines.allSatisfy { $0.severity == .notice } ? .ok : .warning
         self.lines = lines
         muted = mutes.map(\.code)
         olderReleases = overview.olderReleases
@@ -151,7 +153,8 @@ package struct HealthReport: PlainReport {
 
     /// Monitoring systems show the first line.
     package var text: String {
-        let summary = failure ?? lines.map(\.code.rawValue).joined(separator: ", ")
+        let faults = lines.filter { $0.severity != .notice }.map(\.code.rawValue)
+        let summary = failure ?? faults.joined(separator: ", ")
         var text = ["MARTLET \("\(level)".uppercased())" + (summary.isEmpty ? "" : ": " + summary)]
         text += lines.map(\.text)
         if let redundancy { text.append("redundancy: \(redundancy.text)") }
@@ -166,7 +169,7 @@ package struct HealthReport: PlainReport {
         ])
     }
 
-    /// The `martlet_health` metric of each code: 0 if absent, 1 for a warning, 2 if critical.
+    /// The `martlet_health` metric of each code: 0 if absent, 2 if critical, and otherwise 1.
     package var metrics: [Measure] {
         let codes = level == .unknown ? [] : HealthFinding.Code.allCases
         return codes.map { code in
@@ -235,6 +238,7 @@ extension CellOverview {
             \.id)
         facts.diagnosed = diagnostics.findings
         facts.diagnosed += space.findings
+        if owners.count > 0 { facts.diagnosed.append(.diagnosed(.ownerNearlyFull)) }
         if archive.isBehind, !facts.isLeaderNew {
             facts.diagnosed.append(.diagnosed(.archiveBehind))
         }

@@ -263,6 +263,8 @@ struct HealthText {
                 + "martlet snapshot schedule PATH --max-age changes the limit"
         case .volumeNearlyFull:
             return "remove files, or raise the quota: martlet volume set PATH --size or --files"
+        case .ownerNearlyFull:
+            return "martlet quota list PATH; remove files, or raise a limit with martlet quota set"
         case .snapshotMissed: return "martlet snapshot create PATH NAME names the obstacle"
         default: return "martlet status"
         }

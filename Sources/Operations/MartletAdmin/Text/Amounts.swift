@@ -34,6 +34,14 @@ package enum Amounts {
         return UInt64(number) * (unit ?? 1)
     }
 
+    /// Reads the value of `--size` or `--files` for a quota, in which `none` is the largest number.
+    package static func quota(size text: String) throws(MartletError) -> UInt64 {
+        text == "none" ? .max : UInt64(try size(text, of: "--size", atLeast: 1))
+    }
+    package static func quota(files text: String) throws(MartletError) -> UInt64 {
+        text == "none" ? .max : try count(text, of: "--files")
+    }
+
     /// Reads the size of a segment: whole pages, from 1 MiB to 1 GiB; nil for anything else.
     package static func segment(_ text: String) -> Int? {
         guard let size = bytes(text), size >= 1 << 20, size <= 1 << 30,

@@ -1,7 +1,7 @@
 // The list of deleted files, and the result of a restore.
 
 package import Base
-import MartletKit
+package import MartletKit
 package import VolumeTools
 
 package struct DeletedReport: Report {

@@ -8,6 +8,7 @@ package import Wire
 package struct VolumeReport: Report {
     private let volumes: [VolumeStatus]
     private let storage: [VolumeID: VolumeStorage]
+    private var histories: [VolumeID: HistoryStatus] = [:]
 
     package init(_ volumes: [VolumeStatus], storage: [VolumeStorage] = []) {
         self.volumes = volumes.sorted { $0.path.lexicographicallyPrecedes($1.path) }
@@ -17,6 +18,7 @@ package struct VolumeReport: Report {
     package init(_ service: VolumeService, _ volumes: [VolumeStatus]? = nil) throws(MartletError) {
         let volumes = if let volumes { volumes } else { try service.list().volumes }
         self.init(volumes, storage: try service.storage(of: volumes.map(\.volume.id)).volumes)
+        histories = try service.histories(of: volumes.map(\.volume.id))
     }
 
     package func text(_ show: NameStyle) -> String {
@@ -40,7 +42,16 @@ package struct VolumeReport: Report {
     }
 
     package var json: JSON {
-        JSON(["schema": 1, "volumes": volumes.map { $0.json(storage[$0.volume.id]) }])
+        let list = volumes.map { volume in
+            let history = histories[volume.volume.id]
+            return volume.json(storage[volume.volume.id])
+                + JSON([
+                    "changes_seconds": history?.retention.seconds,
+                    "changes_limit_bytes": history?.retention.bytes,
+                    "changes_bytes": history?.bytes,
+                ])
+        }
+        return JSON(["schema": 1, "volumes": list])
     }
 }
 

@@ -4,43 +4,36 @@
 package import Base
 import Client
 import ClientAdmin
-import MartletKit
+package import MartletKit
 package import Wire
 
-package protocol DeletedSource: Sendable {
-    /// The components that precede a path in messages.
-    var prefix: [[UInt8]] { get }
+package protocol DeletedSource: UserSource {
     func now() throws(FileError) -> Timestamp
-    /// The live directory at a path. Errors: notFound, notDirectory.
-    func directory(at path: [UInt8]) throws(FileError) -> InodeID
     func ask(_ query: DeletedQuery) throws(FileError) -> VolumeReply
     func restore(_ undeletion: Undeletion) throws(FileError) -> Attributes
+    /// All owners of a volume; nil if the caller does not manage it.
+    func owners(ofVolumeAt path: [UInt8]) throws(MartletError) -> [OwnerUsage]?
 }
 
 extension VolumeService: DeletedSource {
-    package var prefix: [[UInt8]] { [] }
-
-    private var scope: UserScope {
-        caller.credentials.isPrivileged ? UserScope() : caller.credentials.scope
-    }
-
     /// This also opens the session that a client key needs for the list.
     package func now() throws(FileError) -> Timestamp { try fileSystem.admin.now() }
 
-    package func directory(at path: [UInt8]) throws(FileError) -> InodeID {
-        let found = try caller.resolve(path, followLast: true)
-        guard found.kind == .directory else { throw .notDirectory }
-        return found.inode
-    }
-
     package func ask(_ query: DeletedQuery) throws(FileError) -> VolumeReply {
-        try fileSystem.ask(query, in: scope)
+        try fileSystem.ask(query, in: keyed.scope)
     }
 
     package func restore(_ undeletion: Undeletion) throws(FileError) -> Attributes {
         var undeletion = undeletion
-        undeletion.scope = scope
+        undeletion.scope = keyed.scope
         return try fileSystem.restore(undeletion)
+    }
+
+    package func owners(ofVolumeAt path: [UInt8]) throws(MartletError) -> [OwnerUsage]? {
+        guard fileSystem.ownKey?.managesVolumes ?? true else { return nil }
+        let root = try attempt(path.name) { () throws(FileError) in try directory(at: path) }
+        guard let volume = try list(at: root).volumes.first else { return nil }
+        return try owners(in: volume)
     }
 }
 
@@ -54,13 +47,7 @@ extension DeletedSource {
             return nil
         }
     }
-
-    /// The path as the user knows it.
-    func shown(_ names: PathNames) -> [UInt8] { (prefix + names).path }
 }
-
-/// The components of a path.
-package typealias PathNames = [[UInt8]]
 
 extension PathNames {
     var path: [UInt8] { [UInt8(ascii: "/")] + joined(separator: [UInt8(ascii: "/")]) }

@@ -1,6 +1,7 @@
 // Groups deleted names into removals, and selects those that a restore brings back (V14).
 
 package import Base
+package import MartletKit
 
 package struct RemovalHistory: Sendable {
     package struct Item: Sendable {

@@ -182,6 +182,7 @@ struct UndeletePlan {
     func check() throws(MartletError) {
         var needs: [VolumeID: (usage: VolumeUsage, free: VolumeUsage, anchor: PathNames)] = [:]
         var volumes: [InodeID: VolumeID] = [:]
+        var (owners, anchors) = (OwnerNeeds(), [VolumeID: InodeID]())
         for step in steps {
             guard let probe = probes[step.anchor] else {
                 preconditionFailure("an anchor is probed")
@@ -202,6 +203,10 @@ struct UndeletePlan {
                 // A linked or held file counts already.
                 if home != nil || step.item?.entry.state == .held { continue }
             }
+            if let anchor = anchors[probe.volume] ?? directories[step.anchor] {
+                anchors[probe.volume] = anchor
+                owners.add(step.item?.attributes, in: anchor)
+            }
             for room in probe.rooms {
                 needs[room.volume] = (
                     usage + (needs[room.volume]?.usage ?? .zero), room.free, step.anchor
@@ -209,16 +214,13 @@ struct UndeletePlan {
             }
         }
         for (_, need) in needs.ordered where !need.free.covers(need.usage) {
-            let (wanted, free, unit) =
-                need.usage.bytes > need.free.bytes
-                ? (need.usage.bytes, need.free.bytes, "bytes")
-                : (need.usage.files, need.free.files, "files")
             throw refusal(
                 .failed, need.anchor,
-                "would exceed its disk quota: the restore needs \(wanted) \(unit), "
-                    + "and \(free) are free. "
+                "would exceed its disk quota: the restore needs "
+                    + "\(need.usage.excess(over: need.free)). "
                     + "Raise the quota, remove files, or restore a part or to another volume")
         }
+        try describing("nothing was restored") { try owners.check(source) }
     }
 
     private func refusal(_ kind: MartletError.Kind, _ names: PathNames, _ text: String)

@@ -5,35 +5,57 @@ package import Base
 package import MartletKit
 package import Wire
 
+private struct Accounts: Hashable, Listed {
+    struct Quota: Hashable, Listed {
+        var owner: FileOwner
+        var quota: OwnerQuota
+
+        static let fields = Fields(Self.init, Field(\.owner), Field(\.quota))
+    }
+    var changes: ChangeRetention
+    var quotas: [Quota]
+
+    static let fields = Fields(Self.init, Field(\.changes), Field(\.quotas))
+}
+
 /// The settings of the source, or of one of its nested volumes.
 package struct SourceSettings: Hashable, Listed {
     /// The names below the source; empty for the source itself.
     package var names: [[UInt8]]
     var settings: VolumeSettings
     var schedule: VolumeSchedule
+    /// The stored form has these in a second list, which release 0.3.0 neither writes nor reads.
+    fileprivate var accounts = Accounts(changes: .off, quotas: [])
 
     package static let fields = Fields(
-        Self.init, Field(\.names), Field(\.settings), Field(\.schedule))
+        { Self(names: $0, settings: $1, schedule: $2) }, Field(\Self.names), Field(\Self.settings),
+        Field(\Self.schedule))
 
     /// The volume and those within it. Each precedes its nested volumes.
-    static func all(of top: VolumeStatus, _ listing: VolumeService.Listing) -> [SourceSettings] {
-        func names(_ status: VolumeStatus) -> [[UInt8]] {
-            status.path.split(separator: UInt8(ascii: "/")).map(Array.init)
-        }
+    static func all(of top: VolumeStatus, _ service: VolumeService) throws -> [SourceSettings] {
+        let listing = try service.list()
         let volumes = Dictionary(listing)
         let covered = listing.volumes.filter { status in
             volumes.chain(status.volume.id).contains { $0.volume.id == top.volume.id }
         }
-        return covered.sorted { $0.path.lexicographicallyPrecedes($1.path) }.map { status in
+        let histories = try service.histories(of: covered.map(\.volume.id))
+        return try covered.sorted { $0.path.lexicographicallyPrecedes($1.path) }.map { status in
             var settings = status.volume.settings
             if status.volume.id == top.volume.id,
                 status.keepDeletedSeconds != VolumeSettings.defaultKeepDeletedSeconds
             {
                 settings.keepDeletedSeconds = status.keepDeletedSeconds
             }
-            return SourceSettings(
-                names: Array(names(status).dropFirst(names(top).count)), settings: settings,
-                schedule: status.volume.schedule)
+            var result = SourceSettings(
+                names: Array(status.path.pathNames.dropFirst(top.path.pathNames.count)),
+                settings: settings, schedule: status.volume.schedule)
+            if let history = histories[status.volume.id] {
+                let quotas = try service.owners(in: status).filter { $0.own != OwnerQuota() }
+                result.accounts = Accounts(
+                    changes: history.retention,
+                    quotas: quotas.map { .init(owner: $0.owner, quota: $0.own) })
+            }
+            return result
         }
     }
 
@@ -66,6 +88,12 @@ package struct SourceSettings: Hashable, Listed {
         new.snapshotDirectory = settings.snapshotDirectory ?? new.snapshotDirectory
         try service.perform(.schedule(volume.id, volume.schedule), target.path.name)
         try service.perform(.configure(volume.id, new), target.path.name)
+        if accounts.changes.isOn {
+            try service.perform(.keepChanges(volume.id, accounts.changes), target.path.name)
+        }
+        for entry in accounts.quotas {
+            try service.perform(.limitOwner(volume.id, entry.owner, entry.quota), target.path.name)
+        }
     }
 }
 
@@ -76,17 +104,30 @@ extension VolumeService {
             case .sourceSettings(let bytes) = try ask(.sourceSettings(mirror.volume.id), what)
         else { throw MartletError(file: .io, what) }
         var reader = ByteReader(bytes)
-        return try describing(what) { try bytes.isEmpty ? [] : [SourceSettings](from: &reader) }
+        return try describing(what) {
+            var all = try bytes.isEmpty ? [] : [SourceSettings](from: &reader)
+            let accounts = try reader.remaining == 0 ? [] : [Accounts](from: &reader)
+            for (index, found) in zip(all.indices, accounts) { all[index].accounts = found }
+            return all
+        }
     }
 
     package func keep(_ settings: [SourceSettings], for mirror: VolumeStatus) throws(MartletError) {
-        var (writer, what) = (ByteWriter(), "the source's settings are not stored")
-        if !settings.isEmpty { writer.put(settings) }
-        guard writer.count <= VolumeChange.settingsBytes else {
-            return Warnings.report("\(what): it has too many nested volumes")
+        func encoded(_ all: [SourceSettings]) -> [UInt8] {
+            var writer = ByteWriter()
+            if !all.isEmpty { writer.put(all, all.map(\.accounts)) }
+            return writer.bytes
+        }
+        var (settings, what) = (settings, "the source's settings are not stored")
+        if encoded(settings).count > VolumeChange.settingsBytes {
+            for index in settings.indices { settings[index].accounts.quotas = [] }
+            guard encoded(settings).count <= VolumeChange.settingsBytes else {
+                return Warnings.report("\(what): it has too many nested volumes")
+            }
+            Warnings.report("the source has too many quotas of users and groups to store them")
         }
         if try sourceSettings(of: mirror) != settings {
-            try perform(.keepSourceSettings(mirror.volume.id, writer.bytes), what)
+            try perform(.keepSourceSettings(mirror.volume.id, encoded(settings)), what)
         }
     }
 }

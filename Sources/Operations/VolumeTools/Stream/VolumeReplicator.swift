@@ -102,7 +102,7 @@ package struct VolumeReplicator {
                     summary.repaired += try repair.run(on: &mirror, lost: try lostFiles(), claim)
                 }
                 try target.keep(
-                    SourceSettings.all(of: volume, try source.list()), for: mirror.volume)
+                    SourceSettings.all(of: volume, source), for: mirror.volume)
                 try hold(only: [base])
                 try releaseReverseHolds()
                 try expire(prunes: prunes)

@@ -63,6 +63,16 @@ struct RestoreCheck {
         }
     }
 
+    /// The masters do not check the steps of a rewrite against the quotas of owners.
+    func ownerNeeds() throws -> OwnerNeeds {
+        var needs = OwnerNeeds()
+        try difference.entries.scan { row in
+            guard let root = volumes[try volume(of: row.id)]?.volume.root else { return }
+            needs.add(row.value.new?.attributes, replacing: row.value.old, in: root)
+        }
+        return needs
+    }
+
     /// Every changed volume must be writable and fit its quota. `measure` returns the usage of a
     /// directory in the snapshot; the present usage may include removed files that are open.
     func checkVolumes(measure: (InodeID) throws -> VolumeUsage) throws {

@@ -172,7 +172,13 @@ package struct TreeClone {
         let fileSystem = service.fileSystem
         let isLimited = service.caller.squashesRoot || !service.caller.credentials.isPrivileged
         guard try isLimited || fileSystem.attributes(place.parent).volume != .none else { return }
-        let need = try service.usage(ofTree: top.inode, progress, check: checkRights)
+        var owners = OwnerNeeds()
+        owners.add(top, in: place.parent)
+        let need = try service.usage(ofTree: top.inode, progress) { object in
+            try checkRights(object)
+            owners.add(object, in: place.parent)
+        }
+        try owners.check(service)
         guard try claim.fits(.clone(place, need: need)) else {
             // A client key may be unable to list the volume.
             let volume = try? service.status(of: fileSystem.attributes(place.parent).volume)

@@ -77,6 +77,7 @@ package struct TreeRestore {
             let check = try RestoreCheck(plan.difference, in: id, volumes)
             try check.checkBoundaries()
             try check.checkVolumes(measure: measure)
+            try check.ownerNeeds().check(service)
             try claim.reserve(atMost: target.usage, in: volumes[id] ?? volume, reading: target.id) {
                 try measure(volume.volume.root)
             }

@@ -98,6 +98,5 @@ extension VolumeService {
 }
 
 extension Attributes {
-    var usage: VolumeUsage { VolumeUsage(bytes: kind == .file ? size : 0, files: 1) }
     var hasHardLinks: Bool { kind != .directory && links > 1 }
 }

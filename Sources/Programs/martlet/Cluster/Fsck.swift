@@ -18,8 +18,9 @@ struct Fsck: ParsableCommand {
         commandName: "fsck",
         abstract: "Check that the chunk servers hold the replicas that the masters expect.",
         discussion: """
-            It also lists the files that lost data. Exit codes: 0, no findings; 1, all findings \
-            corrected; 4, findings remain; 8, the check failed; 16, usage error.
+            It also lists the files that lost data, and recounts the totals of directories and \
+            owners. Exit codes: 0, no findings; 1, all findings corrected; \
+            4, findings remain; 8, the check failed; 16, usage error.
             """)
 
     @Flag(

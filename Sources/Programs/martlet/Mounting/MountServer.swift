@@ -66,7 +66,7 @@ struct MountServer {
             label: "\(ClientView.mountPrefix)\(hostName()):\(settings.point.path)",
             cacheBytes: options.cache, writeBufferBytes: options.buffer,
             usesJournal: !system.areSynchronous, accessRule: system.accessRules.files)
-        client.recovery = recovery
+        (client.recovery, client.author) = (recovery, CallingProcess.currentAuthor)
         memory.masters = target.masters
         client.didLearnMasters = { memory.masters = $0 }
         let fileSystem = try CellOptions.connect(to: target, retryingUntil: end, client)

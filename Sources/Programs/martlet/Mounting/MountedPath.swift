@@ -4,6 +4,7 @@ import Base
 import Glibc
 import MartletKit
 import Mount
+import Platform
 
 struct MountedPath {
     let mount: MountEntry
@@ -12,9 +13,7 @@ struct MountedPath {
     /// The remaining components. A symbolic link in the last one is not followed.
     let rest: [[UInt8]]
 
-    static func names(of path: String) -> [[UInt8]] {
-        path.pathBytes.split(separator: UInt8(ascii: "/")).map(Array.init)
-    }
+    static func names(of path: String) -> PathNames { path.pathBytes.pathNames }
 
     private static let dot = Array(".".utf8)
     private static let dots = Array("..".utf8)
@@ -62,12 +61,33 @@ struct MountedPath {
 
     /// The inode and the ctime of that directory.
     var identity: (inode: InodeID, changed: Timestamp)? {
-        var status = stat()
-        guard RemotePath(names: directory).bytes.withPath({ stat($0, &status) }) == 0 else {
-            return nil
+        stat(of: RemotePath(names: directory).bytes).map { ($0.inode, $0.changed) }
+    }
+}
+
+extension stat {
+    /// Like fstatat(2), but also for a path beyond PATH_MAX. Nil leaves the cause in `errno`.
+    init?(of path: [UInt8], in directory: Int32 = AT_FDCWD, flags: Int32 = 0) {
+        self.init()
+        guard path.count >= PATH_MAX,
+            let cut = path[1..<Int(PATH_MAX) - 1].lastIndex(of: UInt8(ascii: "/"))
+        else {
+            guard path.withPath({ fstatat(directory, $0, &self, flags) }) == 0 else { return nil }
+            return
         }
-        let changed = Int64(status.st_ctim.tv_sec) * 1_000_000_000 + Int64(status.st_ctim.tv_nsec)
-        return (InodeID(rawValue: UInt64(status.st_ino)), Timestamp(nanoseconds: changed))
+        let inner = Array(path[..<cut]).withPath {
+            openat(directory, $0, Descriptor.pathOnly | O_DIRECTORY | O_CLOEXEC)
+        }
+        guard inner >= 0 else { return nil }
+        defer { close(inner) }
+        guard let found = stat(of: [UInt8(ascii: ".")] + path[cut...], in: inner, flags: flags)
+        else { return nil }
+        self = found
+    }
+
+    var inode: InodeID { InodeID(rawValue: UInt64(st_ino)) }
+    var changed: Timestamp {
+        Timestamp(nanoseconds: Int64(st_ctim.tv_sec) * 1_000_000_000 + Int64(st_ctim.tv_nsec))
     }
 }
 

@@ -87,6 +87,7 @@ struct S3Serve: ParsableCommand {
         var client = ClientOptions(
             label: "martlet s3 serve (\(userAtHost()))",
             deadline: cell.deadline == nil ? Self.deadline : cell.interval)
+        client.author = RequestAuthor.current
         client.memory = ClientMemory(cacheBytes: 64 << 20, writeBufferBytes: 96 << 20)
         let own = try CellOptions.connect(to: target, client)
         let server = try GatewayServer(options, own: own, target: target, client: client)

@@ -1,13 +1,7 @@
 // Who runs this process, for the labels of its sessions.
 
 import Glibc
-
-func hostName() -> String {
-    var name = [CChar](repeating: 0, count: 256)
-    gethostname(&name, 255)
-    return String(
-        decoding: name.prefix { $0 != 0 }.map { UInt8(bitPattern: $0) }, as: UTF8.self)
-}
+import Platform
 
 /// `USER@HOST`. Under sudo, the user is the one who called it.
 func userAtHost() -> String {

@@ -38,6 +38,14 @@ private struct UnixNames {
     }
 }
 
+extension FileOwner {
+    /// Parses a number, or a name on this host.
+    init(_ kind: Kind, _ text: String, of option: String) throws(MartletError) {
+        let names = UnixNames(argument: option)
+        self.init(kind, kind == .user ? try names.user(text) : try names.group(text))
+    }
+}
+
 extension ClientKey.Account {
     /// Parses `USER[:GROUP,…]`. Without groups, the user has those of this host.
     init(_ text: String, of option: String) throws(MartletError) {

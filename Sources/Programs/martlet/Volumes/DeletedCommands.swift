@@ -2,7 +2,6 @@
 
 import ArgumentParser
 import Base
-import Glibc
 import MartletAdmin
 import MartletKit
 import VolumeTools
@@ -37,8 +36,7 @@ struct DeletedArguments: ParsableArguments {
     ) throws -> Value {
         let (argument, target) = (try PathArgument(path), try target.map(PathArgument.init))
         let seconds = try since.map { try Amounts.seconds($0, of: "--since") }
-        if !destroys, lacksKey, let mounted = MountedPath(path) {
-            let mount = try MountedDeletedSource(mounted)
+        if !destroys, let mount = try cell.mount(for: argument) {
             let selection = try Selection(
                 files: DeletedFiles(mount, at: mount.resolve(argument), seconds: seconds),
                 target: target.map(mount.resolve), prefix: mount.prefix)
@@ -51,13 +49,6 @@ struct DeletedArguments: ParsableArguments {
                 target: target?.resolve(service, .creating), prefix: [])
             return try body(selection, progress)
         }
-    }
-
-    /// No option names a cell or a key, and the defaults lead to no key that the user can read.
-    private var lacksKey: Bool {
-        guard cell.cell == nil, cell.key == nil else { return false }
-        guard let address = try? cell.address() else { return true }
-        return address.keyPath.withPath { access($0, R_OK) } != 0
     }
 }
 

@@ -120,13 +120,13 @@ struct VolumeSet: ParsableCommand {
             throw MartletError(
                 .usage,
                 "give at least one of --size, --files, --metadata, --goal, --code, --cold-after, "
-                    + "--media, --cold-media, --keep-deleted, --snapshot-dir")
+                    + "--media, --cold-media, --keep-deleted, --changes, --snapshot-dir")
         }
         try options.check()
         try cell.withVolumes("volume set") { service in
-            // A shorter time purges deleted files.
-            let use: PathArgument.Use = options.keepDeleted == nil ? .existing : .destroying
-            let path = try path.resolve(service, use)
+            // A shorter time purges deleted files, or drops changes.
+            let mayDestroy = options.keepDeleted != nil || options.changes != nil
+            let path = try path.resolve(service, mayDestroy ? .destroying : .existing)
             let volume = try service.volume(at: path)
             try options.reviewStorage(of: volume, at: path, service, isConfirmed: yes)
             try options.review(service)

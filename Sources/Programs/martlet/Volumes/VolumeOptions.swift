@@ -28,6 +28,8 @@ struct VolumeOptions: ParsableArguments {
     var coldMedia: String?
     @Option(help: "How long deleted files are kept, such as 7d or 0, or `inherit`. Default: 1d.")
     var keepDeleted: String?
+    @Option(help: "The history of changes to keep: TIME[,SIZE] or `off`. Default: 90d,64M.")
+    var changes: String?
     @Option(help: "The name of the hidden directory of snapshots. Default: .snapshots.")
     var snapshotDir: String?
 
@@ -36,7 +38,7 @@ struct VolumeOptions: ParsableArguments {
         let all: [(String, String?)] = [
             ("size", size), ("files", files), ("metadata", metadata), ("goal", goal),
             ("code", code), ("cold-after", coldAfter), ("media", media), ("cold-media", coldMedia),
-            ("keep-deleted", keepDeleted),
+            ("keep-deleted", keepDeleted), ("changes", changes),
             ("snapshot-dir", snapshotDir),
         ]
         return all.compactMap { name, value in value.map { "--\(name) \($0.shellQuoted)" } }
@@ -119,17 +121,32 @@ struct VolumeOptions: ParsableArguments {
     /// Refuses an invalid value before the command changes anything.
     func check() throws(MartletError) {
         _ = try (metadataLimit(), applied(to: VolumeSettings()), applied(to: StorageOptions()))
+        _ = try applied(to: ChangeRetention.off)
+    }
+
+    /// Without a size, the history keeps its present one.
+    fileprivate func applied(to old: ChangeRetention) throws(MartletError) -> ChangeRetention {
+        guard let changes else { return old }
+        if changes == "off" { return .off }
+        let parts = changes.split(separator: ",", maxSplits: 1, omittingEmptySubsequences: false)
+        var new = old.isOn ? old : .standard
+        new.seconds = (try? Amounts.seconds(String(parts[0]), of: "--changes")) ?? 0
+        if parts.count > 1 { new.bytes = UInt64(Amounts.bytes(parts[1].trimmed) ?? 0) }
+        guard new.isOn, new.isValid else {
+            let sizes = ChangeRetention.sizes
+            throw MartletError(
+                .usage,
+                "--changes '\(changes)': expected a time such as 30d, a time and a size such as "
+                    + "30d,256M, or off. The size is from \(Amounts.human(sizes.lowerBound)) to "
+                    + Amounts.human(sizes.upperBound))
+        }
+        return new
     }
 
     func applied(to old: VolumeSettings) throws(MartletError) -> VolumeSettings {
         var settings = old
-        if let size {
-            settings.quota.bytes =
-                size == "none" ? .max : UInt64(try Amounts.size(size, of: "--size", atLeast: 1))
-        }
-        if let files {
-            settings.quota.files = files == "none" ? .max : try Amounts.count(files, of: "--files")
-        }
+        if let size { settings.quota.bytes = try Amounts.quota(size: size) }
+        if let files { settings.quota.files = try Amounts.quota(files: files) }
         if let goal {
             settings.goal = UInt8(goal)
             guard goal == "inherit" || (1...Limits.volumeGoal).contains(settings.goal ?? 0) else {
@@ -185,6 +202,10 @@ extension VolumeService {
         }
         if storage != oldStorage {
             changes.append(("the code and media", .setStorage(id, storage)))
+        }
+        if options.changes != nil {
+            let old = try histories(of: [id])[id]?.retention ?? .off
+            changes.append(("--changes", .keepChanges(id, try options.applied(to: old))))
         }
         for (index, (_, change)) in changes.enumerated() {
             do throws(MartletError) {

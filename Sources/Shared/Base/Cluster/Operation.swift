@@ -304,6 +304,7 @@ package struct Refusal: Error, Hashable, Listed, CustomStringConvertible {
         case stripesNeedServer = 63
         case hasOwnCode = 64
         case snapshotLocked = 65
+        case tooManyQuotas = 66
     }
     package var cause: Cause
     package var subject: UInt64
@@ -375,6 +376,9 @@ package struct Refusal: Error, Hashable, Listed, CustomStringConvertible {
         case .snapshotLocked:
             "the snapshot is locked: wait until the lock ends, or lift it with the cell's key on "
                 + "a master's host (martlet snapshot unlock)"
+        case .tooManyQuotas:
+            "a cell has at most \(Limits.ownerQuotas) quotas of users and groups: remove some, and "
+                + "set a default with --each-user"
         case .tooManyHolds: "a snapshot has at most \(Limits.holds) holds: release one first"
         case .leaseHeld:
             "client \(subject) did not finish its writes in time: check it with martlet client "

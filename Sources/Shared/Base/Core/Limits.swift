@@ -79,6 +79,12 @@ package enum Limits {
 
     // Volumes
     package static let volumes = 4_096
+    /// The quotas of users and groups in all volumes.
+    package static let ownerQuotas = 1 << 20
+    /// How long a client uses what it has learned of an owner's room (Q3).
+    package static let ownerRoomTerm = Interval.seconds(1)
+    /// How long a command waits for the clients whose recent changes it must show (Q8).
+    package static let gatherTime = Interval.seconds(2)
     /// The highest goal of a volume.
     package static let volumeGoal: UInt8 = 7
     /// Snapshots of one volume, and holds of one snapshot.

@@ -110,10 +110,13 @@ package struct Access: Hashable, Sendable {
 package struct JournalEntry: Hashable, Sendable {
     package var time: Timestamp
     package var change: Change
+    /// Only a change that `hasAuthor` keeps it in its encoding.
+    package var author: Author?
 
-    package init(time: Timestamp, change: Change) {
+    package init(time: Timestamp, change: Change, author: Author? = nil) {
         self.time = time
         self.change = change
+        self.author = author
     }
 }
 

@@ -70,9 +70,12 @@ extension Change {
         case .closeSession: writer.write(14 as UInt8)
         case .operate(let operation): writer.put(tag: 15, operation)
         case .extend(let files, let numbers):
-            writer.write(16 as UInt8)
+            let hasAuthors = files.contains { $0.writer != nil }
+            writer.write(hasAuthors ? Self.authoredExtendTag : 16)
             writer.writeList(files) { $1.encode(into: &$0) }
             writer.writeList(numbers) { $1.encode(into: &$0) }
+            var authors = AuthorRun()
+            for file in files where hasAuthors { authors.write(file.writer, into: &writer) }
         case .lock(let wish, let waits):
             writer.write(17 as UInt8)
             wish.encode(into: &writer)
@@ -98,10 +101,13 @@ extension Change {
         case .remove(let removal): writer.put(tag: 29, removal)
         case .reallocate(let place, let set): writer.put(tag: Self.reallocationTag, place, set)
         case .journal(let entries):
-            writer.write(Self.journalTag)
+            let hasAuthors = entries.contains { $0.author != nil }
+            writer.write(hasAuthors ? Self.authoredJournalTag : Self.journalTag)
+            var authors = AuthorRun()
             writer.writeList(entries) {
                 $0.write($1.time)
                 $1.change.encode(into: &$0)
+                if hasAuthors, $1.change.hasAuthor { authors.write($1.author, into: &$0) }
             }
         }
     }
@@ -110,19 +116,36 @@ extension Change {
     /// This tag and a remover precede the tag of a removal.
     package static let removerTag: UInt8 = 26
     package static let reallocationTag: UInt8 = 200
+    private static let authoredJournalTag: UInt8 = 201
+    private static let authoredExtendTag: UInt8 = 202
+
+    /// The first tag of a change that has several encodings.
+    package static func plainTag(_ tag: UInt8) -> UInt8 {
+        switch tag {
+        case Creation.longTag: 1
+        case authoredJournalTag: journalTag
+        case authoredExtendTag: 16
+        default: tag
+        }
+    }
 
     package init(from reader: inout ByteReader) throws(DecodeError) {
         let tag = try reader.read(UInt8.self)
-        guard tag == Self.journalTag else {
+        guard Self.plainTag(tag) == Self.journalTag else {
             try self.init(tag, from: &reader)
             return
         }
+        var authors = AuthorRun()
         self = .journal(
             try reader.readList(bound: Limits.journalBatch) { (reader) throws(DecodeError) in
                 // Journals cannot be nested, which bounds the recursion.
-                JournalEntry(
+                var entry = JournalEntry(
                     time: try reader.readTimestamp(),
                     change: try Change(try reader.read(UInt8.self), from: &reader))
+                if tag != Self.journalTag, entry.change.hasAuthor {
+                    entry.author = try authors.read(from: &reader)
+                }
+                return entry
             })
     }
 
@@ -169,10 +192,14 @@ extension Change {
         case 13: self = try .releaseOrphans(reader.readNames())
         case 14: self = .closeSession
         case 15: self = try .operate(reader.get())
-        case 16:
-            self = try .extend(
-                reader.readList(bound: Bound.list, FileEnd.init(from:)),
-                numbers: reader.readList(bound: Limits.setNumbers, SetNumber.init(from:)))
+        case 16, Self.authoredExtendTag:
+            var files = try reader.readList(bound: Bound.list, FileEnd.init(from:))
+            let numbers = try reader.readList(bound: Limits.setNumbers, SetNumber.init(from:))
+            var authors = AuthorRun()
+            for index in files.indices where tag != 16 {
+                files[index].writer = try authors.read(from: &reader)
+            }
+            self = .extend(files, numbers: numbers)
         case 17: self = .lock(try FileLock(from: &reader), waits: try reader.readBool())
         case 18: self = try .unlock(reader.readList(bound: Bound.list, FileLock.init(from:)))
         case 19:
@@ -197,7 +224,7 @@ extension Change {
 
 extension Creation {
     /// The tag of a creation with flags, a umask or a reserved inode.
-    package static let longTag: UInt8 = 20
+    fileprivate static let longTag: UInt8 = 20
 
     fileprivate func encode(into writer: inout ByteWriter) {
         let flags = (isOpen ? 1 : 0 as UInt8) | (isHeld ? 2 : 0) | (umask == 0 ? 0 : 4)

@@ -10,6 +10,8 @@ package struct FileEnd: Hashable, Sendable {
     package var modified: Timestamp
     /// The writes have left holes.
     package var isSparse: Bool
+    /// The author of the last of these writes. Only the encoding of `Change.extend` has it.
+    package var writer: Author?
 
     package init(
         inode: InodeID, end: UInt64, truncation: UInt32, modified: Timestamp, isSparse: Bool = false

@@ -104,7 +104,7 @@ extension Outcome {
         case .delegated(let directories):
             writer.write(19 as UInt8)
             writer.writeList(directories) { $0.write($1) }
-        case .leased(let lease): writer.put(tag: 20, lease)
+        case .leased(let lease): writer.put(tag: lease.limitsOwners ? 25 : 20, lease)
         case .cloned(let inodes): writer.put(tag: 21, inodes)
         case .superseded(let version): writer.put(tag: 22, version)
         case .unmet: writer.write(23 as UInt8)
@@ -140,7 +140,10 @@ extension Outcome {
         case 19:
             self = .delegated(
                 try reader.get(atMost: Limits.grantedDirectories))
-        case 20: self = try .leased(reader.get())
+        case let tag where tag == 20 || tag == 25:
+            var lease: WriteLease = try reader.get()
+            lease.limitsOwners = tag == 25
+            self = .leased(lease)
         case 21: self = try .cloned(reader.get())
         case 22: self = try .superseded(fenceVersion: reader.get())
         case 23: self = .unmet

@@ -65,6 +65,10 @@ package enum VolumeChange: Hashable, Coded {
     case keepSourceSettings(VolumeID, [UInt8])
     /// -> done or refused
     case setStorage(VolumeID, StorageOptions)
+    /// Replaces the quota of an owner. An empty one removes it (Q2, Q4). -> done or refused
+    case limitOwner(VolumeID, FileOwner, OwnerQuota)
+    /// Sets the bounds of the history of changes (H3). -> done or refused
+    case keepChanges(VolumeID, ChangeRetention)
     /// Freezes those chunks of a cold file that can become stripes (E2). -> done or refused
     case freezeCold(InodeID)
     /// Opens an attempt to encode a layer. The leader chooses the group. -> encoding or refused
@@ -84,7 +88,8 @@ package enum VolumeChange: Hashable, Coded {
         switch self {
         case .clone(let items) where items.contains(where: { $0.action == .shareWithoutHidden }):
             .safeDefaults
-        case .lockSnapshot, .unlockSnapshot, .schedule(_, _, .some): .safeDefaults
+        case .lockSnapshot, .unlockSnapshot, .schedule(_, _, .some), .limitOwner, .keepChanges:
+            .safeDefaults
         case .claim: .mirrorClaims
         case .keepSnapshot, .schedule, .snapshot(_, _, .weekly, _), .snapshot(_, _, .monthly, _):
             .retention
@@ -140,6 +145,8 @@ package enum VolumeChange: Hashable, Coded {
             writer.put(tag: 40, volume, schedule, seconds)
         case .lockSnapshot(let snapshot, let seconds): writer.put(tag: 41, snapshot, seconds)
         case .unlockSnapshot(let snapshot): writer.put(tag: 42, snapshot)
+        case .limitOwner(let id, let owner, let quota): writer.put(tag: 43, id, owner, quota)
+        case .keepChanges(let volume, let retention): writer.put(tag: 44, volume, retention)
         case .limitMetadata(let volume, let bytes): writer.put(tag: 30, volume, bytes)
         case .cloneContent(let source, let target): writer.put(tag: 31, source, target)
         case .keepSourceSettings(let volume, let bytes): writer.put(tag: 32, volume, bytes)
@@ -199,6 +206,8 @@ package enum VolumeChange: Hashable, Coded {
             self = try .schedule(reader.get(), reader.get(), lockSeconds: reader.read(UInt32.self))
         case 41: self = try .lockSnapshot(reader.get(), seconds: reader.get())
         case 42: self = try .unlockSnapshot(reader.get())
+        case 43: self = try .limitOwner(reader.get(), reader.get(), reader.get())
+        case 44: self = try .keepChanges(reader.get(), reader.get())
         case let tag: throw .invalid(field: "volume change", value: UInt64(tag))
         }
     }
@@ -215,6 +224,9 @@ package struct WriteLease: Hashable, Coded {
     package var goal: UInt8
     /// Sets of the volume's class for new files. The leader adds them to its reply.
     package var sets: [SetView] = []
+    /// Users or groups have quotas in the volume or around it (Q3). The lease's own encoding omits
+    /// this field.
+    package var limitsOwners = false
 
     package init(volume: VolumeID, barrier: BarrierNumber, allowance: VolumeUsage, goal: UInt8) {
         (self.volume, self.barrier, self.allowance, self.goal) = (volume, barrier, allowance, goal)

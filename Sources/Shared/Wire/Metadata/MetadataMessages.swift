@@ -17,12 +17,21 @@ package struct MetadataRequest: Message {
     /// The session's oldest change without an answer (M12).
     package var firstIncomplete: RequestNumber
     package var body: Body
+    /// Only a change has one.
+    package var author: Author?
 
     package init(session: SessionID, query: MetadataQuery) {
         self.session = session
         number = RequestNumber(rawValue: 0)
         firstIncomplete = RequestNumber(rawValue: 0)
         body = .query(query)
+    }
+    /// The request as the previous release decodes it.
+    package var withoutAuthors: MetadataRequest {
+        guard case .change(let change) = body else { return self }
+        var request = self
+        (request.body, request.author) = (.change(change.withoutAuthors), nil)
+        return request
     }
     /// Whether a master of the previous release would close the connection at this request.
     package var needsUpgrade: Bool {
@@ -31,6 +40,7 @@ package struct MetadataRequest: Message {
         case .query(.session(.report(let report))): report.writesBack != nil
         case .query(.read(.volume(.permissions))), .query(.read(.volume(.hiddenChunks))),
             .query(.read(.volume(.parents))), .query(.read(.volume(.verdicts))),
+            .query(.read(.volume(.account))),
             .query(.admin(.cell(.keyActivity))), .query(.admin(.cell(.keySecrets))),
             .query(.admin(.cell(.encryption))), .query(.admin(.cell(.certificate))):
             true
@@ -39,8 +49,9 @@ package struct MetadataRequest: Message {
     }
     package init(
         session: SessionID, number: RequestNumber, firstIncomplete: RequestNumber,
-        change: Change
+        change: Change, author: Author? = nil
     ) {
+        self.author = author
         self.session = session
         self.number = number
         self.firstIncomplete = firstIncomplete

@@ -6,6 +6,8 @@ package import Base
 extension MetadataRequest {
     /// Above the tags of all questions.
     static let changeTag: UInt8 = 64
+    /// An author follows the change.
+    static let authoredTag: UInt8 = 66
     /// Where the tag is: behind session and numbers.
     static let tagOffset = 24
     /// This byte precedes the tag. Without it, a leader of protocol 8 does not park the request,
@@ -21,8 +23,9 @@ extension MetadataRequest {
         case .query(let query):
             query.encode(into: &writer)
         case .change(let change):
-            writer.write(Self.changeTag)
+            writer.write(author == nil ? Self.changeTag : Self.authoredTag)
             change.encode(into: &writer)
+            author?.encode(into: &writer)
         }
     }
     package init(from reader: inout ByteReader, payload: inout ByteReader) throws(DecodeError) {
@@ -32,11 +35,12 @@ extension MetadataRequest {
         var tag = try reader.read(UInt8.self)
         if tag == Self.marker { tag = try reader.read() }
         body =
-            if tag == Self.changeTag {
+            if tag == Self.changeTag || tag == Self.authoredTag {
                 .change(try Change(from: &reader))
             } else {
                 .query(try MetadataQuery(tag: tag, from: &reader))
             }
+        if tag == Self.authoredTag { author = try Author(from: &reader) }
     }
 }
 

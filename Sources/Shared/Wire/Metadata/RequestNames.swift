@@ -42,7 +42,9 @@ package enum RequestNames {
             var tags = frame.head.dropFirst(MetadataRequest.tagOffset)
             if tags.first == MetadataRequest.marker { tags.removeFirst() }
             guard let tag = tags.popFirst() else { return 0 }
-            guard tag == MetadataRequest.changeTag, var found = tags.first else {
+            guard tag == MetadataRequest.changeTag || tag == MetadataRequest.authoredTag,
+                var found = tags.first
+            else {
                 return tag < queries.count ? 4 + Int(tag) : 0
             }
             if found == Change.removerTag {
@@ -52,8 +54,7 @@ package enum RequestNames {
                 found = inner
             }
             if found == Change.reallocationTag { return all.count - 1 }
-            // Both are `create`.
-            let change = found == Creation.longTag ? 1 : found
+            let change = Change.plainTag(found)
             return change < changes.count ? 4 + queries.count + Int(change) : 0
         default: return 0
         }

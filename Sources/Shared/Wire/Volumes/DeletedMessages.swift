@@ -1,4 +1,4 @@
-// Queries about deleted files, and the requests that a command without a key sends to a mount.
+// Queries about deleted files.
 
 package import Base
 
@@ -24,34 +24,6 @@ package enum DeletedQuery: Hashable, Coded {
         case 2: self = try .delegations(path: reader.get())
         case 3: self = try .probe(reader.get(), names: reader.get())
         case let tag: throw .invalid(field: "query of deleted files", value: UInt64(tag))
-        }
-    }
-}
-
-/// The argument of an ioctl on a directory of a mount. The reply overwrites it. The mount supplies
-/// the scope: that directory, and the caller's credentials.
-package enum DeletedRequest: Hashable, Coded {
-    /// -> `VolumeReply`
-    case query(DeletedQuery)
-    /// -> `Attributes`
-    case restore(Undeletion)
-
-    /// The largest size that an ioctl number can express.
-    package static let bufferSize = 0x3FFF
-    /// `_IOWR('M', 0xD0, char[bufferSize])`
-    package static let ioctl: UInt32 = 0xFFFF_4DD0
-
-    package func encode(into writer: inout ByteWriter) {
-        switch self {
-        case .query(let query): writer.put(tag: 1, query)
-        case .restore(let undeletion): writer.put(tag: 2, undeletion)
-        }
-    }
-    package init(from reader: inout ByteReader) throws(DecodeError) {
-        switch try reader.read(UInt8.self) {
-        case 1: self = try .query(reader.get())
-        case 2: self = try .restore(reader.get())
-        case let tag: throw .invalid(field: "request for deleted files", value: UInt64(tag))
         }
     }
 }

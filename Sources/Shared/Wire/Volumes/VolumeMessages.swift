@@ -32,6 +32,8 @@ package enum VolumeQuery: Hashable, Coded {
     case verdicts([LayoutChunk])
     /// The live files within the key's directory that the account of lost data has. -> lostFiles
     case lostFiles
+    /// Its query says whether it needs a role. -> account
+    case account(AccountRequest)
 
     // The remaining queries require the cell key, or a client key whose role allows them.
 
@@ -76,6 +78,7 @@ package enum VolumeQuery: Hashable, Coded {
         case .snapshotDirectory, .space, .chain, .flushed, .deletedFiles, .spaceWait,
             .listings, .stripe, .permissions, .hiddenChunks, .verdicts, .lostFiles, .spaceWaitIn:
             false
+        case .account(let request): request.query.isManagement
         default: true
         }
     }
@@ -106,6 +109,7 @@ package enum VolumeQuery: Hashable, Coded {
         case .verdicts(let chunks): writer.put(tag: 43, chunks)
         case .lostFiles: writer.write(45 as UInt8)
         case .spaceWaitIn(let set): writer.put(tag: 46, set)
+        case .account(let request): writer.put(tag: 47, request)
         case .permissions(let objects, let scope): writer.put(tag: 40, objects, scope)
         case .hiddenChunks(let files, let first): writer.put(tag: 41, files, first)
         case .parents(let snapshot, let inodes, let last):
@@ -146,6 +150,7 @@ package enum VolumeQuery: Hashable, Coded {
         case 43: self = try .verdicts(reader.get(atMost: Verdicts.limit))
         case 45: self = .lostFiles
         case 46: self = try .spaceWaitIn(reader.get())
+        case 47: self = try .account(reader.get())
         // Tags 5 to 7 are retired.
         case let tag: throw .invalid(field: "volume query", value: UInt64(tag))
         }
@@ -188,6 +193,7 @@ package enum VolumeReply: Hashable, Coded {
     case verdicts([ChunkVerdict])
     /// Nil while the account is incomplete, or has more than `VolumeQuery.page` files.
     case lostFiles([InodeID]?)
+    indirect case account(AccountReply)
 
     /// The reply without the fields that protocol 8 lacks.
     package var withoutNewFields: VolumeReply {
@@ -213,6 +219,7 @@ package enum VolumeReply: Hashable, Coded {
         case .storage(let report): writer.put(tag: 44, WithSupplement(report))
         case .verdicts(let verdicts): writer.put(tag: 43, verdicts)
         case .lostFiles(let files): writer.put(tag: 45, files)
+        case .account(let reply): writer.put(tag: 49, reply)
         case .paths(let paths, let next): writer.put(tag: 36, paths, next)
         case .permissions(let permissions): writer.put(tag: 40, permissions)
         case .hiddenChunks(let chunks): writer.put(tag: 41, chunks)
@@ -283,6 +290,7 @@ package enum VolumeReply: Hashable, Coded {
         case 41: self = try .hiddenChunks(reader.get())
         case 43: self = try .verdicts(reader.get())
         case 45: self = try .lostFiles(reader.get())
+        case 49: self = try .account(reader.get())
         case 44: self = try .storage(WithSupplement<StorageReport>(from: &reader).value)
         case let tag: throw .invalid(field: "volume reply", value: UInt64(tag))
         }
@@ -381,9 +389,11 @@ package struct VolumeRecall: Hashable, Comparable, Listed {
         case release
         /// Look up the volumes of open files again, and confirm with `VolumeChange.refreshed`.
         case refresh
+        /// Commit the closed files and the journal, and confirm with `AccountQuery.committed`.
+        case commit
     }
     package var kind: Kind
-    /// The volume; for `refresh`, the number of the conversion.
+    /// The volume; for `refresh`, the number of the conversion; for `commit`, the round.
     package var subject: UInt32
 
     package init(_ kind: Kind, _ subject: UInt32) { (self.kind, self.subject) = (kind, subject) }

@@ -29,7 +29,7 @@ private let operations: Table = [
 private let volumeChanges: Table = [
     (everyone, "acquire release refreshed thaw overlay clone cloneContent undelete restoreDeleted"),
     (takers, "snapshot hold"),
-    (managers, "create configure remove removeSnapshot purge reapplyGoal"),
+    (managers, "create configure remove removeSnapshot purge reapplyGoal limitOwner"),
     ([.admin], "mirror keepSnapshot limitMetadata keepSourceSettings"),
     (
         [],
@@ -47,6 +47,10 @@ private let volumeQueries: Table = [
     ([.volumes, .backup, .monitor, .admin], "volumeDetails volumeAt snapshotDetails storage"),
     ([.backup, .admin], "changedInodes changedNames changedChunks images places parents"),
     (observers, "staleMirrors"), ([.admin], "shortfalls sourceSettings"), ([], "jobs undecodable"),
+]
+private let accountQueries: Table = [
+    (everyone, "totals quotas start changes rooms gather committed"),
+    ([.volumes, .backup, .monitor, .admin], "owners histories"), (observers, "crowded audit"),
 ]
 private let cellQueries: Table = [
     (everyone, "master"),
@@ -211,7 +215,7 @@ struct KeyRoleTests {
             (.snapshot(id, name: "s", .daily, identity: 1), managers),
             (.hold(snapshot, tag: "t", isHeld: true), takers),
             (.keepSnapshot(snapshot, name: "s", .init(.manual), identity: 1), [.admin]),
-            (.configure(id, VolumeSettings()), managers),
+            (.configure(id, VolumeSettings()), managers), (.keepChanges(id, .standard), managers),
         ]
         try roles.check(changes: rows(volumeChanges, special: special).map { (.volume($0), $1) })
     }
@@ -219,7 +223,11 @@ struct KeyRoleTests {
     @Test("Every operator's query has a row, and only its roles get an answer")
     func queryTables() throws {
         let roles = try RoleCell()
-        try roles.check(queries: rows(volumeQueries).map { (.read(.volume($0)), $1) })
+        let accounts = try rows(accountQueries).map {
+            (VolumeQuery.account(AccountRequest($0)), $1)
+        }
+        try roles.check(
+            queries: rows(volumeQueries, special: accounts).map { (.read(.volume($0)), $1) })
         let secrets: [(CellQuery, [Role])] = [
             (.keySecrets(RoleCell.id(.files)), [.admin]), (.keySecrets(RoleCell.id(.admin)), []),
             (.keySecrets(1), []),
@@ -244,6 +252,8 @@ struct KeyRoleTests {
             .attributes(.root), .attributes(file), .attributes(file.inSnapshot(old)),
             .readDirectory(directory, after: 0, limit: 9, withAttributes: false),
             .layout(file, first: 0, count: 1),
+            .volume(.account(AccountRequest(.totals(directory, after: 0)))),
+            .volume(.account(AccountRequest(.start(path: [], seconds: 9)))),
         ]
         for read in reads {
             #expect(roles.ask(.read(read), as: .monitor) == .outcome(.failed(.stale)), "\(read)")

@@ -27,6 +27,7 @@ struct Leader: Sendable {
     @Indirect var keys = KeyWatch()
     private var fences = FenceWatch()
     var volumes = VolumeScheduler()
+    @Indirect var accounts = Accountant()
     /// Monitors chunk servers, and places, repairs and balances replicas.
     var supervisor: Supervisor
     /// Judges the chunks that a restore or a loss has put in doubt, and names all lost data.
@@ -112,7 +113,10 @@ struct Leader: Sendable {
             volumes.finishColdBarrier(of: volume, outcome, now: context.now)
         case (.tick, .some), (.skipRestore, .some), (.eviction, .some):
             sharing.recordExpiries(context)
-            let expired = sessions.takeExpired(context) { sharing.sessions + volumes.sessions }
+            let awaited = accounts.gathering.sessions
+            let expired = sessions.takeExpired(context) {
+                sharing.sessions + volumes.sessions + awaited
+            }
             for session in expired { end(session) }
             supervisor.announceFences(version: context.metadata.sessions.fenceVersion)
         default: break
@@ -124,6 +128,7 @@ struct Leader: Sendable {
         blockers.end(session)
         sharing.end(session)
         volumes.end(session)
+        accounts.gathering.end(session)
     }
 
     private func awaitsReceipts(_ context: MasterContext) -> Bool {
@@ -152,6 +157,7 @@ struct Leader: Sendable {
             permits.ledger.applyReceipts(&supervisor.cluster, context)
         case .plan:
             sessions.proposeTick(&context)
+            accounts.dropIdleAudit(now: context.now)
             rollback.sendMarks(supervisor.cluster, &context)
             transitions.record(local, leadingSince: supervisor.cluster.servers.since, &context)
         default: break
@@ -205,7 +211,10 @@ struct Leader: Sendable {
     mutating func endTurn(_ local: LocalMaster, _ context: inout MasterContext) {
         advanceBarriers(&context)
         for (session, address) in sharing.takeDuePolls(now: context.now) {
-            let recalls = volumes.takeRecalls(of: session, context)
+            var recalls = volumes.takeRecalls(of: session, context)
+            if let recall = accounts.gathering.takeRecall(of: session, now: context.now) {
+                recalls.append(recall)
+            }
             context.reply(
                 sharing.answerPoll(of: session, volumeRecalls: recalls, context), to: address)
         }

@@ -39,6 +39,13 @@ extension Leader {
                 ? .failed(.noSpace) : .retry
         }
         if !context.isUpgraded, queued.change.needsUpgrade { return .failed(.notSupported) }
+        // A client of the previous release would ignore the quotas of owners (Q4).
+        if case .volume(.acquire(let volume, _, _)) = queued.change,
+            sessions.isOutdated[queued.session] == true || context.isOutdated(queued.address.peer),
+            context.metadata.tree.volumes.limitsOwners(in: volume)
+        {
+            return .failed(.notSupported)
+        }
         guard case .operate(let operation) = queued.change else { return nil }
         // A new leader logs the initial policy in its first round.
         guard context.metadata.policy.isSeeded else { return .retry }
@@ -94,7 +101,8 @@ extension Leader {
         if case .unlock(let ranges) = queued.change {
             sharing.handOver(ranges, of: queued.session, &requests, &context)
         }
-        requests.add(action, from: CommandOrigin(queued), to: &batch)
+        let author = context.metadata.tree.keepsChanges ? queued.request.message.author : nil
+        requests.add(action, from: CommandOrigin(queued), by: author, to: &batch)
     }
 
     private mutating func checkVolumes(_ queued: QueuedChange, _ context: inout MasterContext)

@@ -35,6 +35,7 @@ extension Leader {
             return context.reply(.retry, to: request.address)
         }
         if silent.delays(request, context) { return context.reply(.retry, to: request.address) }
+        if !context.isUpgraded { request.message = request.message.withoutAuthors }
         switch request.message.body {
         case .change(let change):
             admit(QueuedChange(request: request, change: change), local, &context)
@@ -162,7 +163,8 @@ extension Leader {
             guard let found = lookUp(place, for: queued.request, &context) else { return }
             reply = found
         } else if case .session(.wanted(let backlog, _)) = queued.query {
-            let isUrgent = volumes.hasRecalls(for: session, context)
+            let isAwaited = accounts.gathering.awaits(session)
+            let isUrgent = volumes.hasRecalls(for: session, context) || isAwaited
             return sharing.holdPoll(queued, backlog, hasVolumeRecalls: isUrgent, &context)
         } else if case .session(.describe(let request)) = queued.query {
             let hold = describe(request, for: queued, context)
@@ -299,6 +301,10 @@ extension Leader {
             return .volume(.lostFiles(files?.filter { context.metadata.reaches($0, session) }))
         case .volume(.verdicts(let chunks)):
             return .volume(.verdicts(inquiries.verdicts(on: chunks, context.metadata)))
+        case .volume(.account(let request)):
+            let (reply, asked) = try accounts.answer(request, to: queued, sessions, context)
+            sharing.notify(asked)
+            return .volume(.account(reply))
         case .volume(let query):
             let key = context.metadata.keys.key(queued.address.key)
             let reply = try volumes.answer(query, by: session, key, &supervisor, context)

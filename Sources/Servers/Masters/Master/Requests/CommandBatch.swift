@@ -54,11 +54,12 @@ struct CommandBatch {
 
     /// Adds a command, and returns its work. `noteName` receives each name that it changes.
     mutating func append(
-        _ action: Command.Action, from origin: CommandOrigin, noteName: (FileKey) -> Void
+        _ action: Command.Action, from origin: CommandOrigin, by author: Author?,
+        noteName: (FileKey) -> Void
     ) -> Int {
         Command(
             time: time(of: action), action: action, keyID: origin.address?.key ?? 0,
-            isVouched: origin.isVouched
+            isVouched: origin.isVouched, author: author
         ).encode(into: &body)
         entry.origins.append(origin)
         action.forEachChangedName { place in

@@ -128,9 +128,12 @@ struct RequestPipeline: Sendable {
     }
 
     mutating func add(
-        _ action: Command.Action, from origin: CommandOrigin, to batch: inout CommandBatch
+        _ action: Command.Action, from origin: CommandOrigin, by author: Author? = nil,
+        to batch: inout CommandBatch
     ) {
-        let work = batch.append(action, from: origin) { changingNames[$0, default: 0] += 1 }
+        let work = batch.append(action, from: origin, by: author) {
+            changingNames[$0, default: 0] += 1
+        }
         proposedWork += work
         if action.precedesOpens { lastRemoval = batch.entry.tag }
     }

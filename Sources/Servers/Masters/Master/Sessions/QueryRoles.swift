@@ -38,6 +38,9 @@ extension VolumeQuery {
         case .volumeDetails, .volumeAt, .storage, .snapshotDetails:
             [.volumes, .backup, .monitor, .admin]
         case .staleMirrors: [.monitor, .admin]
+        case .account(let request):
+            request.query == .crowded || request.query == .audit
+                ? [.monitor, .admin] : [.volumes, .backup, .monitor, .admin]
         case .changedInodes, .changedNames, .changedChunks, .images, .places, .parents:
             [.backup, .admin]
         case .shortfalls, .sourceSettings: [.admin]

@@ -5,7 +5,7 @@ import FileTree
 import Wire
 
 extension DeletedQuery {
-    func reply(from files: DeletedAccess, at time: Timestamp) throws(FileError) -> VolumeReply {
+    func reply(from files: TreeAccess, at time: Timestamp) throws(FileError) -> VolumeReply {
         switch self {
         case .entries(let path, let first, let bytes):
             let page = files.entries(at: path, from: first, bytes: Int(bytes))

@@ -12,7 +12,7 @@ struct VolumeReport {
     private static let volumePage = 128
     private static let chainSets = 256
     /// The thresholds of health warnings: quota usage, and the delay of a scheduled snapshot.
-    private static let warnedPercent: UInt64 = 90
+    static let warnedPercent: UInt64 = 90
     private static let warnedDelay = Interval.seconds(300)
     private static let warnedMetadataPercent: UInt64 = 80
     /// The number of volumes that a warning about the masters' memory names.
@@ -83,7 +83,7 @@ struct VolumeReport {
                 try tree.hiddenChunks(of: files, from: first, limit: VolumeQuery.page))
         case .deletedFiles(let query, let scope):
             return try query.reply(
-                from: metadata.deletedFiles(in: scope, for: session), at: date)
+                from: metadata.access(in: scope, for: session), at: date)
         case .shortfalls(let first):
             let page = tree.goalShortfalls(from: first, cellGoal: context.goal) {
                 [cluster = metadata.cluster] in cluster.setClass(of: $0).goal
@@ -238,13 +238,8 @@ struct VolumeReport {
     }
 
     var faults: [VolumeFault] {
-        func percent(_ used: UInt64, of quota: UInt64) -> UInt64 {
-            used >= quota ? 100 : UInt64(UInt128(used) * 100 / UInt128(quota))
-        }
         let faults = metadata.tree.volumes.all.compactMap { volume -> (Volume, VolumeFault)? in
-            let (used, quota) = (metadata.tree.volumes.used(in: volume.id), volume.settings.quota)
-            let share = max(
-                percent(used.bytes, of: quota.bytes), percent(used.files, of: quota.files))
+            let share = metadata.tree.volumes.used(in: volume.id).percent(of: volume.settings.quota)
             let delay = volume.dueSnapshot(at: date).map { date - $0.since } ?? .zero
             let fault = VolumeFault(
                 path: [], percent: share < Self.warnedPercent ? 0 : UInt8(share),

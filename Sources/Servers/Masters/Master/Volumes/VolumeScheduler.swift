@@ -156,7 +156,7 @@ struct VolumeScheduler: Sendable {
         case .acquire(let volume, _, _) where barriers.withholds(volume, context.metadata.tree):
             barriers.notify([session])
         case .snapshot, .configure, .reapplyGoal, .mirror, .create, .schedule, .limitMetadata,
-            .setStorage:
+            .setStorage, .limitOwner:
             barriers.finish(.request(session, number))
             schedules.expedite(after: change)
         default: break

@@ -140,6 +140,8 @@ package struct HealthFacts: Sendable {
 /// Something that an operator should know.
 package struct HealthFinding: Hashable, Sendable {
     package enum Severity: String, Hashable, Sendable {
+        /// The cell is healthy, but some of its users may need attention.
+        case notice = "NOTICE"
         case warning = "WARNING"
         /// Data can't be read, or not written.
         case critical = "CRITICAL"
@@ -199,6 +201,7 @@ package struct HealthFinding: Hashable, Sendable {
         case volumeMetadataLimit = "VOLUME_METADATA_LIMIT"
         case snapshotMissed = "SNAPSHOT_MISSED"
         case mirrorStale = "MIRROR_STALE"
+        case ownerNearlyFull = "OWNER_NEARLY_FULL"
 
         /// Of a finding that lasts.
         package var severity: Severity {
@@ -207,6 +210,7 @@ package struct HealthFinding: Hashable, Sendable {
                 .setUnavailable,
                 .setNotServing, .noPlace, .writesFail, .mastersFull:
                 .critical
+            case .ownerNearlyFull: .notice
             default: .warning
             }
         }

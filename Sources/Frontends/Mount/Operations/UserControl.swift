@@ -1,5 +1,5 @@
-// The ioctl with which a user without a key lists and restores deleted files. The kernel checks no
-// permissions for it, so the masters check them for the caller (V15).
+// The ioctl with which a user without a key reads accounts, and lists and restores deleted files.
+// The kernel checks no permissions for it, so the masters check them for the caller (V15, Q7).
 
 import Base
 import CFuse
@@ -8,7 +8,7 @@ import ClientSessions
 import Glibc
 import Wire
 
-struct DeletedControl {
+struct UserControl {
     private let request: FuseRequest
     private let fileSystem: FileSystem
     private let scope: UserScope
@@ -22,15 +22,20 @@ struct DeletedControl {
     func serve(_ input: UnsafeRawBufferPointer) {
         let answer = request.attempt { (cancellation) throws(FileError) -> [UInt8] in
             var (reader, writer) = (ByteReader(Array(input)[...]), ByteWriter())
-            switch try? DeletedRequest(from: &reader) {
+            switch try? UserRequest(from: &reader) {
             case nil: throw .invalid
             case .query(let query): writer.put(try reply(to: query, cancellation))
+            case .account(let query):
+                // The mount's own key may allow more than its users may ask.
+                guard query.isForUsers else { throw .notPermitted }
+                let bytes = UInt32(UserRequest.bufferSize)
+                writer.put(try fileSystem.ask(query, in: scope, bytes: bytes, cancellation))
             case .restore(var undeletion):
                 guard !isReadOnly else { throw .readOnly }
                 undeletion.scope = scope
                 writer.put(try fileSystem.restore(undeletion, cancellation))
             }
-            guard writer.count <= DeletedRequest.bufferSize else { throw .nameTooLong }
+            guard writer.count <= UserRequest.bufferSize else { throw .nameTooLong }
             return writer.bytes
         }
         answer?.withUnsafeBytes { _ = fuse_reply_ioctl(request.raw, 0, $0.baseAddress, $0.count) }
@@ -41,7 +46,7 @@ struct DeletedControl {
     {
         var query = query
         if case .entries(let path, let first, _) = query {
-            query = .entries(path: path, from: first, bytes: UInt32(DeletedRequest.bufferSize))
+            query = .entries(path: path, from: first, bytes: UInt32(UserRequest.bufferSize))
         }
         let reply = try fileSystem.ask(query, in: scope, cancellation)
         guard case .probe(var probe) = reply, isReadOnly else { return reply }

@@ -1,4 +1,4 @@
-// Lists and restores deleted files through a mount, with the permissions of this process.
+// Sends the requests of a user without a key through a mount, with the permissions of this process.
 
 import Base
 import Glibc
@@ -8,14 +8,16 @@ import Platform
 import VolumeTools
 import Wire
 
-final class MountedDeletedSource: DeletedSource {
+final class MountedSource: DeletedSource {
     /// The outermost directory of the mount on the way to the path that the user can open.
     let prefix: PathNames
     private let file: Int32
     private let mount: MountEntry
 
     init(_ path: MountedPath) throws(MartletError) {
-        let ways = (0...path.existing.count).reversed().map { Array(path.directory.dropLast($0)) }
+        let ways = (0...path.existing.count).reversed().lazy.map {
+            Array(path.directory.dropLast($0))
+        }
         prefix =
             ways.first { RemotePath(names: $0).bytes.withPath { access($0, R_OK) } == 0 }
             ?? path.directory
@@ -41,14 +43,19 @@ final class MountedDeletedSource: DeletedSource {
 
     func now() -> Timestamp { WallClock.now() }
 
-    func directory(at path: [UInt8]) throws(FileError) -> InodeID {
-        var status = stat()
-        guard ([UInt8(ascii: ".")] + path).withPath({ fstatat(file, $0, &status, 0) }) == 0 else {
-            throw Self.lastError
-        }
-        guard status.st_mode & S_IFMT == S_IFDIR else { throw .notDirectory }
-        return InodeID(rawValue: UInt64(status.st_ino))
+    func object(at path: [UInt8], followLast: Bool) throws(FileError) -> FoundObject {
+        let (path, flags) = ([UInt8(ascii: ".")] + path, followLast ? 0 : AT_SYMLINK_NOFOLLOW)
+        guard let status = stat(of: path, in: file, flags: flags) else { throw Self.lastError }
+        let own = DirectoryTotals(bytes: UInt64(status.st_size), files: 1, changed: status.changed)
+        return (status.inode, status.st_mode & S_IFMT == S_IFDIR ? nil : own)
     }
+
+    /// A mount does not walk a tree for its caller.
+    func list(_ directory: InodeID) throws(FileError) -> TotalsPage { throw .notSupported }
+
+    func owners(ofVolumeAt path: [UInt8]) -> [OwnerUsage]? { nil }
+
+    func ask(_ query: AccountQuery) throws(FileError) -> AccountReply { try send(.account(query)) }
 
     func ask(_ query: DeletedQuery) throws(FileError) -> VolumeReply { try send(.query(query)) }
 
@@ -56,14 +63,14 @@ final class MountedDeletedSource: DeletedSource {
         try send(.restore(undeletion))
     }
 
-    private func send<Reply: Coded>(_ request: DeletedRequest) throws(FileError) -> Reply {
+    private func send<Reply: Coded>(_ request: UserRequest) throws(FileError) -> Reply {
         var writer = ByteWriter()
         writer.put(request)
-        guard writer.count <= DeletedRequest.bufferSize else { throw .nameTooLong }
-        writer.appendZeros(DeletedRequest.bufferSize - writer.count)
+        guard writer.count <= UserRequest.bufferSize else { throw .nameTooLong }
+        writer.appendZeros(UserRequest.bufferSize - writer.count)
         var buffer = writer.bytes
         let result = buffer.withUnsafeMutableBytes {
-            ioctl(file, UInt(DeletedRequest.ioctl), $0.baseAddress!)
+            ioctl(file, UInt(UserRequest.ioctl), $0.baseAddress!)
         }
         guard result == 0 else { throw Self.lastError }
         var reader = ByteReader(buffer[...])

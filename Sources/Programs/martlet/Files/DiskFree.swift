@@ -1,4 +1,4 @@
-// `martlet du` and `martlet df`.
+// `martlet df`.
 
 import ArgumentParser
 import Base
@@ -7,39 +7,6 @@ import Glibc
 import MartletAdmin
 import MartletKit
 import Wire
-
-struct DiskUsage: ParsableCommand {
-    static let configuration = CommandConfiguration(
-        commandName: "du", abstract: "Show the total size of the files below each path.")
-
-    @Argument(help: "Absolute paths in the cell.")
-    var paths: [String] = ["/"]
-    @Flag(name: .short, help: "Print sizes in KiB, MiB and so on.")
-    var human = false
-    @Flag(help: "Print JSON.")
-    var json = false
-    @OptionGroup var cell: CellOptions
-
-    mutating func run() throws {
-        let paths = try paths.map(RemotePath.init(_:))
-        let cell = try cell.open("du")
-        defer { cell.disconnect() }
-        var entries: [JSON] = []
-        for path in paths {
-            let sum = try cell.usage(of: path.argument)
-            entries.append(
-                JSON([
-                    "id": path.text, "bytes": sum.bytes, "files": sum.files,
-                    "directories": sum.directories,
-                ]))
-            let isHuman = human || isatty(1) == 1
-            if !json {
-                print("\(isHuman ? Amounts.human(sum.bytes) : "\(sum.bytes)")\t\(path.text.shown)")
-            }
-        }
-        if json { print(json: ["paths": entries]) }
-    }
-}
 
 struct DiskFree: ParsableCommand {
     static let configuration = CommandConfiguration(

@@ -1,0 +1,73 @@
+// Identifies the process behind a request, for deleted files (V14) and the history of changes (H1).
+
+package import Base
+import ClientSessions
+import Glibc
+import Platform
+
+package struct CallingProcess: Hashable, Sendable {
+    let id: UInt32
+    let user: UInt32
+    let program: [UInt8]
+    let author: Author
+
+    private struct Known {
+        let process: CallingProcess
+        /// When the thread was first seen, and when its program was read.
+        let first: Instant
+        let read: Instant
+
+        /// A new process is likely to execute another program soon.
+        func isCurrent(at now: Instant) -> Bool { now - read < min((read - first) / 2, threadTerm) }
+    }
+    /// The time for which a thread ID is assumed to belong to the same process.
+    private static let threadTerm = Interval.seconds(1)
+    private static let threads = Locked(RecentTable<pid_t, Known>(generation: 1_024))
+    private static let host = Array(hostName().utf8)
+    private static let unknown = Author(.init(user: nil, program: [], host: host))
+
+    /// The author of the request that the calling thread is serving.
+    package static let currentAuthor: Author.Source = {
+        guard let slot = ReaderPool.currentSlot else { return unknown }
+        let user = slot.user == .max ? readProcessID("Uid", of: slot.thread) : slot.user
+        return CallingProcess(thread: slot.thread, user: user).author
+    }
+
+    /// The process that a thread had at its last request. It reads nothing.
+    static func last(of thread: pid_t) -> CallingProcess? {
+        threads.withLock { $0[thread]?.process }
+    }
+}
+
+extension CallingProcess {
+    init(thread: pid_t, user: UInt32) {
+        let now = BootClock.now()
+        let known = Self.threads.withLock { $0[thread] }
+        if let known, known.process.user == user, known.isCurrent(at: now) {
+            self = known.process
+            return
+        }
+        let recent = known.flatMap { now - $0.read < Self.threadTerm ? $0 : nil }
+        let id =
+            recent.map { pid_t(bitPattern: $0.process.id) }
+            ?? readProcessField("Tgid", in: "status", of: thread).flatMap { pid_t($0) } ?? thread
+        let program = readProcessFile("comm", of: id).map { Array($0.utf8.dropLast()) } ?? []
+        let same = known.flatMap { $0.process.id == id && $0.process.program == program ? $0 : nil }
+        let host = same?.process.author.parts.host ?? Self.host(of: id, running: program)
+        self.init(
+            id: UInt32(bitPattern: id), user: user, program: program,
+            author: Author(.init(user: user, program: program, host: host)))
+        let new = Known(process: self, first: same?.first ?? now, read: now)
+        Self.threads.withLock { $0.set(thread, to: new) }
+    }
+
+    /// Samba serves each workstation with a process of its own; see smbd(8). Any user can
+    /// give a program that name, but only root's has the saved user ID 0.
+    private static func host(of process: pid_t, running program: [UInt8]) -> [UInt8] {
+        guard program.starts(with: "smbd".utf8),
+            let users = readProcessField("Uid", in: "status", of: process)?.split(separator: "\t"),
+            users.dropFirst(2).first == "0", let peer = TCPSocket.client(of: process)
+        else { return host }
+        return Array(peer.utf8)
+    }
+}
