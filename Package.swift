@@ -165,7 +165,11 @@ let folders: [[Target]] = [
             "Master",
             "ChunkServer", "ClientSessions", "ClientData", "Client", "ClientAdmin", "LayerWorker",
             "Mount", "MartletKit", "VolumeTools", "MartletAdmin", "S3Gateway", log, arguments,
-            files: ["Page/index.html", "Page/page.css", "Page/page.js"], settings: unoptimized)),
+            files: [
+                "Page/index.html", "Page/page.css", "Page/accounts.js", "Page/api.js",
+                "Page/cell.js", "Page/elements.js", "Page/files.js", "Page/page.js",
+                "Page/paths.js", "Page/treemap.js",
+            ], settings: unoptimized)),
     folder(
         "tools/testing",
         program("simulate", "Base", "Simulation", log),

@@ -1,4 +1,4 @@
-// The read-only queries of the web API. Each returns what a command prints with --json.
+// The read-only queries of the web API. Most return what a command prints with --json.
 //
 // Invariants:
 //  1. Each query has a client of its own, which is closed before the query returns.
@@ -19,10 +19,12 @@ package enum WebQuery: String, CaseIterable, Sendable {
     case health, status, top, rebalance, clients, events, list, info, explain, volumes, snapshots
     /// Like `top`, with the tenants of a `TenantSelection`.
     case tenants
+    /// Their subjects are settings and a path.
+    case space, owners, changes
 
     /// Whether the query needs a path, the name of a server or a selection.
     package var takesSubject: Bool {
-        [.list, .info, .explain, .snapshots, .tenants].contains(self)
+        [.list, .info, .explain, .snapshots, .tenants, .space, .owners, .changes].contains(self)
     }
 }
 
@@ -106,6 +108,9 @@ package struct WebBackend: Sendable {
         case .snapshots:
             let service = VolumeService(admin.fileSystem, admin.cancellation)
             return try SnapshotReport(try RemotePath(subject), service)
+        case .space: return try SpaceMap(subject, admin)
+        case .owners: return try OwnerReport(ranking: subject, admin)
+        case .changes: return try RecentChanges(subject, admin)
         case .top, .tenants:
             let selection =
                 query == .top ? TenantSelection() : try TenantSelection(parsing: subject)

@@ -18,6 +18,12 @@ final class WebPages: Sendable {
     private static let threads = 3
     /// The largest reply, in bytes.
     private static let size = 16 << 20
+    private static let scripts: [Substring: [UInt8]] = [
+        "/accounts.js": PackageResources.accounts_js, "/api.js": PackageResources.api_js,
+        "/cell.js": PackageResources.cell_js, "/elements.js": PackageResources.elements_js,
+        "/files.js": PackageResources.files_js, "/page.js": PackageResources.page_js,
+        "/paths.js": PackageResources.paths_js, "/treemap.js": PackageResources.treemap_js,
+    ]
 
     private struct Job: Sendable {
         var query: WebQuery
@@ -49,9 +55,9 @@ final class WebPages: Sendable {
         case "/": reply(Self.page("text/html", PackageResources.index_html))
         case "/metrics": health.answer(reply)
         case "/page.css": reply(Self.page("text/css", PackageResources.page_css))
-        case "/page.js": reply(Self.page("text/javascript", PackageResources.page_js))
         case let path where path.hasPrefix("/api/"): ask(path.dropFirst(5), request, reply)
-        default: reply(.notFound)
+        case let path:
+            reply(Self.scripts[path].map { Self.page("text/javascript", $0) } ?? .notFound)
         }
     }
 
@@ -106,7 +112,8 @@ final class WebPages: Sendable {
         } catch {
             if error.status != .interrupted {
                 let text = "martlet: \(error.message)".printable + "\n"
-                return WebReply(status: error.status == .denied ? 403 : 502, text)
+                let status = error.status == .denied ? 403 : error.status == .usage ? 400 : 502
+                return WebReply(status: status, text)
             }
         }
         return WebReply(status: 504, "the query exceeded the time or size limit")
