@@ -135,7 +135,7 @@ extension PathCell {
         own.useKey(at: "v/sub")
         #expect(try own.access(as: 11).quotas(around: directory).isEmpty)
         let found = try #require(own.access(as: 10).quotas(around: directory).first)
-        #expect(found.used == .zero && found.owners.map(\.used.files) == [1])
+        #expect(found.used == .zero && found.owners.map(\.used.files) == [2])
     }
 
     @Test("A lower quota waits for the write leases, and a higher one does not (Q4)")

@@ -82,8 +82,10 @@ extension FileTree {
         guard new.home == 0, new.links <= HomeTable.visitedLinks,
             old.size != new.size || old.modified != new.modified || !old.hasPermissions(of: new)
         else { return }
+        // The ctime may follow in a later step of this change.
+        let date = DirectoryTotals(changed: max(new.changed, context.time))
         for other in homes.directories(of: inodes.id(slot)).dropFirst() {
-            addTotals(DirectoryTotals(changed: new.changed), to: other.directory)
+            addTotals(date, to: other.directory)
         }
     }
 

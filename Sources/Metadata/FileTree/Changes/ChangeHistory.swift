@@ -211,7 +211,8 @@ package struct ChangeHistory: Sendable {
     /// readers until they expire.
     mutating func remove(_ volume: VolumeID, from parent: VolumeID) {
         for id in inherited(by: volume) + [volume] {
-            logs.update(id) { $0.heir = parent }
+            // Nothing keeps its definitions current any more.
+            logs.update(id) { ($0.heir, $0.directories) = (parent, .init()) }
             if !retention(of: parent).isOn || size(of: id) == 0 || logs.count > 2 * Limits.volumes {
                 discardIfInherited(id)
             }
