@@ -231,7 +231,7 @@ final class AccountsScenario: StoryScenario, Scenario, @unchecked Sendable {
     // MARK: Totals and usage
 
     /// That of the most advanced master.
-    private var metadata: MasterState? {
+    var metadata: MasterState? {
         world.nodes.compactMap { ($0.core as? MasterCore)?.metadata }.max {
             $0.applied < $1.applied
         }

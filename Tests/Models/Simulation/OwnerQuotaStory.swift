@@ -12,6 +12,7 @@ import Base
 import Client
 import ClientData
 import ClientSessions
+import MasterState
 
 extension AccountsScenario {
     private static let piece = 7_000
@@ -115,8 +116,11 @@ extension AccountsScenario {
             try isRefused { try program.resize(own.inode, to: Int(own.size) + 1) }, "refused",
             "a truncation has extended a file")
         guard isAlone else { return }
+        let round = metadata?.leader.round
         try program.files.unlink(directory, Program.name(1))
         let again = try put(21, pieces: 9, in: directory, by: program)
+        // The clock of another leader can be so far ahead that the removal is no longer recent.
+        guard metadata?.leader.round == round else { return }
         expect(again == own.size, "freed", "\(again) bytes fit after the removal of \(own.size)")
         let isFull = try isRefused {
             for number in 100..<200 {
