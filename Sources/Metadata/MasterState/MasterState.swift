@@ -35,6 +35,7 @@ package struct MasterState: Sendable {
     @Indirect package internal(set) var doubts = DoubtTable()
     package internal(set) var archive = ArchiveState()
     package internal(set) var settings = SettingsTable()
+    @Indirect package internal(set) var notifications = NotifyTable()
     package internal(set) var events = EventLog()
     package internal(set) var elections = ElectionHistory()
     /// The columns that the last `endGroup` has removed. A checkpoint omits them.

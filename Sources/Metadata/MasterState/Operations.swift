@@ -41,6 +41,8 @@ extension MasterState {
             case .noteKeyCopy(let key):
                 settings.copiedKey = key
                 events.note(.keyCopyChecked, 0)
+            case .notify(let change): try notify(change)
+            case .labelDisk(let label, let hasFailed): try cluster.note(label, hasFailed, &events)
             case .setMedium(let disk, let medium, let isDetected):
                 try cluster.setMedium(of: disk, to: medium, isDetected: isDetected, &events)
             case .together(let operations, _): try operateTogether(operations)
@@ -83,6 +85,12 @@ extension MasterState {
             self = before
             throw refusal
         }
+    }
+
+    private mutating func notify(_ change: NotifyChange) throws(Refusal) {
+        var table = notifications
+        try table.apply(change, &events)
+        notifications = table
     }
 
     private mutating func revokeKey(named name: String) throws(Refusal) {

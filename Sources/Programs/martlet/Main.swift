@@ -105,7 +105,7 @@ struct Martlet: ParsableCommand {
         subcommands: [
             Up.self, Down.self, Initialize.self, JoinCommand.self, KeyCommand.self,
             EncryptCommand.self, ConfigCommand.self, MountCommand.self, Unmount.self,
-            S3Command.self,
+            S3Command.self, DeclineCommand.self,
         ])
     private static let files = CommandGroup(
         name: "File",
@@ -122,8 +122,8 @@ struct Martlet: ParsableCommand {
     private static let monitoring = CommandGroup(
         name: "Monitoring",
         subcommands: [
-            Status.self, Health.self, EventsCommand.self, TopCommand.self, WebCommand.self,
-            Info.self, Explain.self, Verify.self, Fsck.self,
+            Status.self, Health.self, NotifyCommand.self, EventsCommand.self, TopCommand.self,
+            WebCommand.self, Info.self, Explain.self, Verify.self, Fsck.self,
         ])
     private static let administration = CommandGroup(
         name: "Administration",

@@ -1,6 +1,6 @@
 // Starts child processes, and waits for them.
 
-import Base
+package import Base
 import Glibc
 
 package enum ChildProcess {
@@ -62,6 +62,21 @@ package enum ChildProcess {
         }
         let status = facts._sifields._sigchld.si_status
         return facts.si_code == CLD_EXITED ? status : 128 + status
+    }
+
+    /// Waits for a child that leads a session. After `limit`, kills its group and returns nil.
+    package static func wait(for child: Int32, atMost limit: Interval) -> Int32? {
+        let end = BootClock.now() + limit
+        while BootClock.now() < end {
+            var facts = siginfo_t()
+            let failed = waitid(P_PID, id_t(child), &facts, WEXITED | WNOHANG | WNOWAIT) < 0
+            if failed || facts.si_signo != 0 { return wait(for: child) }
+            BootClock.sleep(.milliseconds(20))
+        }
+        kill(-child, SIGKILL)
+        // A set-user-ID program may be beyond the signal, so the caller must not wait for it.
+        NamedThread.detach("reaper") { _ = wait(for: child) }
+        return nil
     }
 
     /// Passes the words to `body` as an `argv`. Paths that are not UTF-8 keep their bytes.

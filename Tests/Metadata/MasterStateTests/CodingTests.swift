@@ -95,6 +95,7 @@ private let operations: [Operation] = [
     .setMedium(DiskID(rawValue: 5), .hdd, isDetected: true),
     .doubtSet(SetID(rawValue: 6), intactThrough: RecordNumber(rawValue: 7)),
     .acceptFiles([InodeID(rawValue: 8)]),
+    .notify(.add("mailto:a")), .notify(.decline(.keyCopy, isDeclined: true)),
     .auditSet(SetID(rawValue: 6)), .setRebalance(id: 7, .paused),
     .startBalancing(Rebalance(id: 7, bytesPerSecond: 8, moves: []), threshold: 9),
     .startRebalance(

@@ -26,6 +26,34 @@ extension Cell {
 }
 
 @Suite struct FactsTests {
+    @Test("Receivers and the labels of disks are in a checkpoint, and no event has a URL")
+    func notifications() throws {
+        var cell = Cell.new()
+        for number in Array(1...Receiver.limit) + [1] {
+            #expect(cell.operate(.notify(.add("https://a.org/secret\(number)"))) == .done)
+        }
+        #expect(cell.operate(.notify(.add("mailto:a"))) == .refused(Refusal(.tooManyReceivers, 0)))
+        #expect(cell.operate(.notify(.remove("2"))) == .done)
+        #expect(cell.operate(.notify(.remove("2"))) == .refused(Refusal(.unknownReceiver, 0)))
+        let label = DiskLabel(
+            server: server(1), host: "h", directory: "/a\nb", device: "", drives: [])
+        for hasFailed in [false, true, true] {
+            #expect(cell.operate(.labelDisk(label, hasFailed: hasFailed)) == .done)
+        }
+        #expect(cell.kinds().count { $0 == .diskFailed } == 1)
+        #expect(
+            !cell.metadata.events.all.contains {
+                $0.name.contains("secret") || $0.name.contains("\n")
+            })
+
+        var (encoder, decoder) = (CheckpointEncoder(cell.metadata), CheckpointDecoder())
+        while case .block(let block) = encoder.advance(items: .max) { try decoder.add(block[...]) }
+        let copy = try decoder.finish()
+        #expect(copy.notifications.receivers.map(\.number) == [1] + Array(3...16))
+        #expect(copy.cluster.labelled(server(1))?.label == label)
+        #expect(copy.digest() == cell.metadata.digest())
+    }
+
     @Test("A log of the older format has nothing of it, and its checkpoints are those of before")
     func olderFormat() throws {
         var cell = Cell()

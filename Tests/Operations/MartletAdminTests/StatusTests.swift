@@ -29,5 +29,5 @@ func statusJSON() {
     #expect(text.hasPrefix(#"{"schema": 1, "cell": "#))
     #expect(text.contains(#""goal": 3, "leader": 1, "configuration": 1, "#))
     #expect(text.contains(#""first_kept": 10, "connections": null}"#))
-    #expect(text.hasSuffix(#""damaged": 0, "disputed": 0, "ratio": 2.0, "coded_bytes": 0}"#))
+    #expect(text.contains(#""damaged": 0, "disputed": 0, "ratio": 2.0, "coded_bytes": 0, "#))
 }

@@ -303,8 +303,8 @@ final class Cell {
         for member in members { try tellDisk(of: member, "drop \(seed)") }
     }
 
-    /// The member names with a pid file.
-    var members: [String] { names(in: path + "/pids") }
+    /// The servers, mounts and gateways with a pid file.
+    var members: [String] { names(in: path + "/pids").filter { $0 != "notifier" } }
 
     /// The name of the leading master.
     func leader() throws -> String {

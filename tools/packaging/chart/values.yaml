@@ -61,6 +61,7 @@ sidecars:
   provisioner: registry.k8s.io/sig-storage/csi-provisioner:v6.1.2
   resizer: registry.k8s.io/sig-storage/csi-resizer:v2.0.0
   snapshotter: registry.k8s.io/sig-storage/csi-snapshotter:v8.4.0
+  # Also of the notifier in each server's pod.
   resources:
     requests: {cpu: 10m, memory: 32Mi}
 

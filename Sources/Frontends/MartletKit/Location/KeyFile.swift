@@ -156,6 +156,11 @@ package struct KeyFile: Sendable {
         NamedThread.detach("key-reload", loop)
     }
 
+    /// An absolute path. Symbolic links stay unresolved, because their targets may change.
+    package static func stablePath(_ path: String) -> String {
+        path.hasPrefix("/") ? path : LocalFile.absolute(".") + "/" + path
+    }
+
     /// The body of a thread that reloads the file after each `pause`, until that returns false.
     /// It calls `whileForeign` each time that the file has the key of another cell or client.
     static func reloadLoop(
@@ -163,8 +168,7 @@ package struct KeyFile: Sendable {
         whileForeign: @escaping @Sendable () -> Void = {},
         while pause: @escaping @Sendable () -> Bool
     ) -> @Sendable () -> Void {
-        // Symbolic links stay unresolved, because their targets may change.
-        let path = path.hasPrefix("/") ? path : LocalFile.absolute(".") + "/" + path
+        let path = stablePath(path)
         let log = Logger(label: "keys")
         return {
             var reported: String?

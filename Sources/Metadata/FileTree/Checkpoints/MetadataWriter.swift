@@ -23,6 +23,7 @@ package enum MetadataItem: UInt8, Comparable {
     case scheduleLock, lockClock, snapshotLock
     case keyActivity, copiedKey
     case ownerQuota, changeCounters, changeLog, changeBlock
+    case notifications, diskLabel
 
     package static func < (left: Self, right: Self) -> Bool { left.rawValue < right.rawValue }
 }

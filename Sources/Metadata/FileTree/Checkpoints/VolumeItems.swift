@@ -72,7 +72,7 @@ struct VolumeItemEncoder: Sendable {
             .loadedSet, .lock, .reservation, .settings, .facts, .event, .key, .restrictedSession,
             .policy, .expiredKey, .planThreshold, .archive, .pinnedLayer, .predecessor,
             .discardedSet, .calendar, .absentDisk, .elections, .archiveChunk, .diskMedium, .inquiry,
-            .failedChunk, .clearedChunk, .keyActivity, .copiedKey, nil:
+            .failedChunk, .clearedChunk, .keyActivity, .copiedKey, .notifications, .diskLabel, nil:
             preconditionFailure("not an item of volumes")
         }
     }
@@ -143,7 +143,7 @@ enum VolumeItemDecoder {
             .loadedSet, .lock, .reservation, .settings, .facts, .event, .key, .restrictedSession,
             .policy, .expiredKey, .planThreshold, .archive, .pinnedLayer, .predecessor,
             .discardedSet, .calendar, .absentDisk, .elections, .archiveChunk, .diskMedium, .inquiry,
-            .failedChunk, .clearedChunk, .keyActivity, .copiedKey:
+            .failedChunk, .clearedChunk, .keyActivity, .copiedKey, .notifications, .diskLabel:
             return false
         }
         return true

@@ -16,6 +16,8 @@ extension MasterState {
         case .setGoal(let goal): policy.isSeeded && goal >= policy.goal
         case .together(let parts, let isForced):
             parts.allSatisfy { isRoutine($0) && !(isForced && $0.isRemoval) }
+        case .notify(.record), .labelDisk: false
+        case .notify: true
         // Stray replicas are the last resort of a set that has lost its members.
         case .emptyTrash, .setTrashHours: false
         case .adopt, .discard, .acceptLoss, .abandonSet, .auditSet, .doubtSet, .noteKeyCopy: false

@@ -105,6 +105,8 @@ package struct CheckpointDecoder: Sendable {
         case .policy: try state.settings.readPolicy(&reader)
         case .expiredKey: try state.keys.readExpiredKey(&reader)
         case .copiedKey: state.settings.copiedKey = try reader.read(UInt64.self)
+        case .notifications: state.notifications = try reader.get()
+        case .diskLabel: try state.cluster.readLabel(&reader)
         case .keyActivity: try state.keys.history.read(&reader)
         case .archive: try state.archive.read(&reader, of: state.cluster)
         case .archiveChunk: try state.archive.add(reader.get(), of: state.cluster)

@@ -119,6 +119,9 @@ package struct CheckpointEncoder: Sendable {
         case .failedChunk: writer.walk(state.doubts.failed) { $0.put($1.judged) }
         case .clearedChunk: writer.walk(state.doubts.cleared) { $0.put($1.judged) }
         case .copiedKey: writer.writeOnce(state.settings.copiedKey) { $0.write($1) }
+        case .notifications:
+            writer.writeOnce(state.notifications.isEmpty ? nil : state.notifications) { $0.put($1) }
+        case .diskLabel: writer.walk(state.cluster.labels) { $0.put($1) }
         case .keyActivity: writer.walk(state.keys.history.entries) { $0.put($1) }
         case .planThreshold: writer.writeOnce(state.rebalancer.threshold) { $0.write($1) }
         }

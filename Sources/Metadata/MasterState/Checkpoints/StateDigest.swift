@@ -54,6 +54,8 @@ extension MasterState {
         for entry in doubts.cleared { sum.add(entry.judged.encode) }
         for entry in keys.history.entries { sum.add(entry.encode) }
         if let key = settings.copiedKey { sum.add { $0.write(key) } }
+        if !notifications.isEmpty { sum.add(notifications.encode) }
+        for disk in cluster.labels { sum.add(disk.encode) }
         return sum.finish()
     }
 }

@@ -14,6 +14,7 @@ package struct ClusterMap: Sendable {
 
     private(set) var servers = OrderedTable<ServerRecord>()
     private(set) var disks = OrderedTable<DiskRecord>()
+    @Indirect private(set) var labels = OrderedTable<LabelledDisk>()
     private var disksByServer = OrderedTable<IndexEntry<ServerID, DiskID>>()
     private(set) var setTable = SetRecords()
     package private(set) var lastSet: UInt64
@@ -53,6 +54,8 @@ package struct ClusterMap: Sendable {
     package func server(_ id: ServerID) -> ServerRecord? { servers[id] }
 
     package func disk(_ id: DiskID) -> DiskRecord? { disks[id] }
+
+    package func labelled(_ id: ServerID) -> LabelledDisk? { labels[id] }
 
     package func set(_ id: SetID) -> SetRecord? { setTable[id] }
 
@@ -203,6 +206,19 @@ package struct ClusterMap: Sendable {
         events.note(.mediumSet, UInt64(medium.rawValue), servers[old.server]?.name ?? "")
     }
 
+    mutating func note(_ label: DiskLabel, _ hasFailed: Bool, _ events: inout EventLog)
+        throws(Refusal)
+    {
+        let disk = LabelledDisk(label: label, hasFailed: hasFailed)
+        try require(disk.key)
+        if disk.hasFailed, labels[disk.key]?.hasFailed != true {
+            let name = servers[disk.key]?.name ?? ""
+            events.note(
+                .diskFailed, disk.key.rawValue, name, remarks: [disk.label.text], merges: false)
+        }
+        labels.insert(disk)
+    }
+
     mutating func drain(_ server: ServerID, _ isDraining: Bool, _ events: inout EventLog)
         throws(Refusal)
     {
@@ -226,6 +242,7 @@ package struct ClusterMap: Sendable {
         try remove(disks(of: server).map(\.id), &rebalancer, &events)
         note(.removed, of: server, &events)
         servers.remove(server)
+        labels.remove(server)
         draining.removeAll { $0 == server }
         removed.append(server)
         removedIndex.insert(server)
@@ -434,6 +451,11 @@ package struct ClusterMap: Sendable {
         let disk = try DiskRecord(from: &reader)
         guard disks.append(disk) else { throw .invalid(field: "order of disks", value: 0) }
         disksByServer.insert(disk.indexEntry)
+    }
+    mutating func readLabel(_ reader: inout ByteReader) throws(DecodeError) {
+        guard labels.append(try reader.get()) else {
+            throw .invalid(field: "order of labels", value: 0)
+        }
     }
     mutating func readMedium(_ reader: inout ByteReader) throws(DecodeError) {
         let (id, medium, isFixed): (DiskID, Medium, Bool) = try (

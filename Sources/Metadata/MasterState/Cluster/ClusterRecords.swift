@@ -43,6 +43,16 @@ package struct DiskRecord: Hashable, Sendable, Keyed {
     func encodeMedium(into writer: inout ByteWriter) { writer.put(id, medium, isMediumFixed) }
 }
 
+package struct LabelledDisk: Hashable, Keyed, Listed {
+    package var label: DiskLabel
+    /// An event has recorded the disk's failure, and the disk has not worked since.
+    package var hasFailed: Bool
+
+    package var key: ServerID { label.server }
+    package static let fields = Fields(
+        Self.init(label:hasFailed:), Field(\.label), Field(\.hasFailed))
+}
+
 package struct SetRecord: Hashable, Sendable, Keyed {
     package var configuration: SetConfiguration
     /// The incarnation of each member when this epoch began, in member order (C10).

@@ -20,6 +20,9 @@ package struct CellOverview: Sendable {
     package var space = SpaceFacts()
     package var hosts = HostFacts()
     package var owners = CrowdedOwners()
+    package var notifications = NotifyFacts()
+    /// The labels of the disks that the report may name.
+    package var labels: [ServerID: DiskLabel] = [:]
     /// The bytes of other programs on the file systems of the disks that they have filled.
     package var otherFiles: [DiskID: UInt64] = [:]
     /// The network addresses that accept connections although their servers are down.

@@ -104,6 +104,7 @@ extension CellOverview {
                         + " and is used by \(counted(key.sessions, "client"))")
             }
         case .ownerNearlyFull: owners.faults
+        case .notifyFailed: notifications.faults
         case .mirrorStale: diagnostics.staleMirrors.map(\.staleness)
         default: diagnostics.volumes.compactMap { $0.fault(code) }
         }

@@ -23,17 +23,36 @@ package struct HealthReport: PlainReport {
         var next: String
         var subjects: [String]
         var files: [JSON] = []
+        var disks: [(subject: String, label: DiskLabel)] = []
 
+        /// A message also names the disks of a server that is down, because a server stops when
+        /// its last disk fails.
         var text: String {
-            "\(severity.rawValue) \(code.rawValue): \(cause)\n  next: \(next)"
+            "\(severity.rawValue) \(code.rawValue): \(cause)"
+                + (code == .serverDown ? "" : DiskLines.text(finding.disks)) + "\n  next: \(next)"
+        }
+        /// Repairs change the affected sets and groups all the time, which is no worsening.
+        var finding: Observation.Finding {
+            let lasting = subjects.filter { !$0.hasPrefix("set ") && !$0.hasPrefix("group ") }
+            var finding = Observation.Finding(
+                code: code.rawValue, isCritical: severity == .critical, subjects: lasting,
+                cause: cause, next: next)
+            finding.disks = disks.map { ($0.subject, $0.label.text) }
+            return finding
         }
         var json: JSON {
             JSON([
                 "id": code.rawValue, "severity": severity.rawValue, "cause": cause, "next": next,
                 "subjects": subjects, "files": files,
+                "disks": disks.map { JSON(["name": $0.subject]) + $0.label.json },
             ])
         }
     }
+
+    /// The findings for which an operator may have to pull a disk.
+    private static let diskCodes: [HealthFinding.Code] = [
+        .serverDown, .diskFailed, .diskOutdated, .diskSlow, .diskWorn, .damagedRecords,
+    ]
 
     package let level: Level
     /// Why the level is `unknown`.
@@ -43,6 +62,7 @@ package struct HealthReport: PlainReport {
     private var muted: [String] = []
     private var notes: [String] = []
     private var olderReleases: [JSON] = []
+    private var lostFiles = 0
 
     /// Without `withPaths`, damaged files are named by inode, which avoids a walk of the tree.
     package init(_ admin: Admin, withPaths: Bool) throws(MartletError) {
@@ -52,11 +72,14 @@ package struct HealthReport: PlainReport {
         if case .space(let space) = try admin.reply(to: .space) { overview.space = space }
         overview.hosts = try admin.hosts(of: overview)
         overview.owners = try CrowdedOwners(admin)
+        overview.notifications = try admin.notifications() ?? NotifyFacts()
+        overview.labels = try admin.labels(of: overview.suspectServers)
         overview.otherFiles = overview.findOtherFiles(in: admin.target)
         overview.listening = overview.findListeners()
         try self.init(
             overview, admin, try DamagedFile.all(overview, admin, withPaths: withPaths),
             try LostFiles(admin), Self.shortMasters(overview.status, admin.target))
+        guard !overview.notifications.declined.contains(.keyCopy) else { return }
         if let note = try admin.encryption()?.note { notes.append(note) }
     }
 
@@ -102,12 +125,13 @@ package struct HealthReport: PlainReport {
                 next: others.next + overview.space.remedies(for: finding.code)
                     + words.next(finding),
                 subjects: subjects,
-                files: affected[finding.code] ?? [])
+                files: affected[finding.code] ?? [],
+                disks: Self.diskCodes.contains(finding.code) ? overview.labels(of: subjects) : [])
         }
         let isCritical = lines.contains { $0.severity == .critical }
         level =
             isCritical ? .critical : lines.allSatisfy { $0.severity == .notice } ? .ok : .warning
-        self.lines = lines
+        (self.lines, lostFiles) = (lines, losses.count)
         muted = mutes.map(\.code)
         olderReleases = overview.olderReleases
         redundancy = RedundancyReport(overview)
@@ -151,14 +175,34 @@ package struct HealthReport: PlainReport {
         return zip(up, free).filter { $0.1 < 2 * UInt64(Limits.segment) }.map(\.0.id)
     }
 
+    /// The time between two periodic checks. A check takes longer in a large cell.
+    package static func pause(after duration: Interval) -> Interval {
+        min(max(duration * 20, .seconds(5)), .seconds(15))
+    }
+
+    package var observation: Observation {
+        var observation = Observation(
+            lines.filter { $0.severity != .notice }.map { line in
+                var finding = line.finding
+                if line.code == .dataLost { finding.amount = lostFiles }
+                return finding
+            })
+        observation.notices = lines.filter { $0.severity == .notice }.map(\.finding)
+        (observation.muted, observation.notes) = (muted, closingLines)
+        return observation
+    }
+
+    private var closingLines: [String] {
+        (redundancy.map { ["redundancy: \($0.text)"] } ?? []) + notes
+    }
+
     /// Monitoring systems show the first line.
     package var text: String {
         let faults = lines.filter { $0.severity != .notice }.map(\.code.rawValue)
         let summary = failure ?? faults.joined(separator: ", ")
         var text = ["MARTLET \("\(level)".uppercased())" + (summary.isEmpty ? "" : ": " + summary)]
         text += lines.map(\.text)
-        if let redundancy { text.append("redundancy: \(redundancy.text)") }
-        return (text + notes).joined(separator: "\n")
+        return (text + closingLines).joined(separator: "\n")
     }
 
     package var json: JSON {
@@ -239,6 +283,7 @@ extension CellOverview {
         facts.diagnosed = diagnostics.findings
         facts.diagnosed += space.findings
         if owners.count > 0 { facts.diagnosed.append(.diagnosed(.ownerNearlyFull)) }
+        if !notifications.faults.isEmpty { facts.diagnosed.append(.diagnosed(.notifyFailed)) }
         if archive.isBehind, !facts.isLeaderNew {
             facts.diagnosed.append(.diagnosed(.archiveBehind))
         }

@@ -194,6 +194,7 @@ struct HealthText {
         case .dataLost: return nextForLost
         case .damagedRecords: return "martlet scrub status; if more damage appears, replace \(disk)"
         case .copiesDisputed: return "martlet scrub status, and martlet verify PATH"
+        case .notifyFailed: return overview.notifications.remedy
         default: return nextForDiagnosed(finding.code)
         }
     }

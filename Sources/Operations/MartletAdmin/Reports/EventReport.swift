@@ -71,6 +71,9 @@ extension CellEvent {
         case .undrained: "the drain of \(name) was cancelled"
         case .removed: "\(name) was removed"
         case .diskForgotten: "disk \(subject) of \(name) was forgotten"
+        case .diskFailed: "the disk of \(name) has failed or is missing"
+        case .receiverAdded: "receiver \(subject) (\(name)) was added"
+        case .receiverRemoved: "receiver \(subject) (\(name)) was removed"
         case .mediumSet:
             "the medium of \(name) was set to "
                 + Medium.text(Medium(rawValue: UInt8(clamping: subject)))

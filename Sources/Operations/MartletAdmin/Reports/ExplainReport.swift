@@ -29,10 +29,13 @@ package struct ExplainReport: Report {
     private let content: Content
 
     package init(_ subject: Subject, _ admin: Admin) throws(MartletError) {
-        let overview = try admin.overview(with: [])
+        var overview = try admin.overview(with: [])
         switch subject {
         case .path(let path): self.init(try FileLocations(path, admin, overview))
-        case .name(let name): try self.init(name, overview, admin)
+        case .name(let name):
+            // The name may be that of a set.
+            overview.labels = try admin.labels(of: (try? overview.servers(named: [name])) ?? [])
+            try self.init(name, overview, admin)
         }
     }
 
@@ -259,6 +262,7 @@ private struct ServerExplanation {
                 + "\(server.rack.isEmpty ? "-" : server.rack): \(state)",
             "  \(sets.count) sets have a replica here; primary of \(primaries)",
         ]
+        if let label = overview.labels[server.id] { lines.append("  " + label.text.printable) }
         for (disk, obstacle) in obstacles {
             let data = obstacle.map { "accepts no new data: it \($0)" } ?? "accepts new data"
             let usage = "\(Amounts.human(disk.used)) of \(Amounts.human(disk.capacity)) used"
@@ -299,6 +303,7 @@ private struct ServerExplanation {
             "trash": overview.strayBytes(on: server), "lost_disks": server.lost.map { "\($0)" },
             "sets": sets.map { $0.id.rawValue }, "broken_links": overview.brokenLinks(of: server),
             "primaries": primaries, "drain": drain, "under_way": tasks,
+            "location": overview.labels[server.id]?.json,
         ])
     }
 }

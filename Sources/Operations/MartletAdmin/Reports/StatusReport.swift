@@ -15,7 +15,10 @@ package struct StatusReport: PlainReport {
     private var redundancy: RedundancyReport { RedundancyReport(overview) }
 
     package init(_ admin: Admin) throws(MartletError) {
-        let overview = try admin.overview(with: [])
+        var overview = try admin.overview(with: [])
+        // A cell cannot take the precautions before its upgrade is complete.
+        overview.notifications =
+            try admin.notifications() ?? NotifyFacts(taken: Precaution.allCases)
         let removed = MasterProbe.removed(admin.target, overview.status).map(\.name)
         self.init(overview, removed: removed, losses: try LostFiles(admin, patience: .zero))
     }
@@ -83,6 +86,7 @@ package struct StatusReport: PlainReport {
             "\($0) was removed from the cell but is still running: stop it, and remove it from the "
                 + "list of masters"
         }
+        notes += overview.notifications.notes
         return """
             cell \(status.cell): \(isHealthy ? "healthy" : "degraded"), goal \(status.goal)
 
@@ -133,6 +137,9 @@ package struct StatusReport: PlainReport {
             "trash": overview.strayBytes, "damaged": total(\.scrub.damaged),
             "disputed": total(\.scrub.disputed), "ratio": ratio,
             "coded_bytes": overview.storage.codedBytes,
+            "receivers": overview.notifications.receivers.count,
+            "to_do": overview.notifications.open.map(\.name),
+            "declined": overview.notifications.declined.map(\.name),
         ])
     }
 

@@ -179,6 +179,7 @@ struct KeyCheck: ParsableCommand {
                 .refusedAsUnsafe, "finish the key rotation, and check a copy of the final key file")
         }
         guard let storage = target.keys.storage else {
+            if try admin.isUpgraded() { try admin.perform(.noteKeyCopy(0), copy) }
             return print("\(copy) opens the cell, which does not encrypt its disks")
         }
         try admin.perform(.noteKeyCopy(storage.fingerprint), copy)

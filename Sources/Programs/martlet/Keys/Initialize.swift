@@ -61,8 +61,14 @@ struct Initialize: ParsableCommand {
                 + "--dir /var/lib/martlet/chunkserver --listen HOST:7421 "
                 + "--masters \(peers) --key \(key.shellQuoted)")
         print(
+            "on each server's host, unless systemd runs the servers:\n  martlet notify serve "
+                + "--dir /var/lib/martlet/notifier --server /var/lib/martlet/chunkserver "
+                + "--server /var/lib/martlet/master")
+        print(
             "then:\n  martlet mount \(hosts.joined(separator: ",")) /mnt/martlet "
                 + "-o key=\(key.shellQuoted)")
+        print("\nThen protect the cell. `martlet status` lists these steps until they are done.")
+        for precaution in Precaution.allCases { print("  " + precaution.reminder(indent: 4)) }
         guard !noEncryption else { return }
         print(
             "\nThe disks are encrypted: without \(key), their data is lost for good. Keep a copy "

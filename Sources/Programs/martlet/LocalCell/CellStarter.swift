@@ -77,7 +77,7 @@ struct CellStarter {
                 ["--disk", number == 1 ? disk : "\(disk)-\(number)"]
             }
             try start(
-                member,
+                member.name,
                 ["chunkserver", "serve", "--masters", peers, "--name", member.name]
                     + common(member) + capacity + disks)
         }
@@ -109,11 +109,19 @@ struct CellStarter {
     /// Starts a master, unless it runs.
     mutating func startMaster(_ member: Member) throws(MartletError) {
         try start(
-            member,
+            member.name,
             ["master", "serve", "--id", "\(member.id)", "--peers", peers] + common(member)
                 + (member.hasJoined ? ["--join"] : []) + masterOptions
                 + ["--goal", "\(description.goal)", "--owner", "\(geteuid()):\(getegid())"])
     }
+
+    /// Starts the cell's notifier, unless it runs.
+    mutating func startNotifier() throws(MartletError) {
+        let name = Daemon.notifier
+        try start(
+            name, ["notify", "serve", "--dir", folder.folder(of: name), "--cell", folder.path])
+    }
+
     /// The value of `--peers` and `--masters`.
     private var peers: String {
         description.masters.map { master in
@@ -133,9 +141,9 @@ struct CellStarter {
         return words
     }
 
-    private mutating func start(_ member: Member, _ words: [String]) throws(MartletError) {
-        let daemon = Daemon(folder: folder, name: member.name)
-        ProcessIdentity(recordedIn: folder.folder(of: member.name))?
+    private mutating func start(_ name: String, _ words: [String]) throws(MartletError) {
+        let daemon = Daemon(folder: folder, name: name)
+        ProcessIdentity(recordedIn: folder.folder(of: name))?
             .waitIfKilled(until: min(end, BootClock.now() + .seconds(10)))
         guard daemon.process == nil else { return }
         started.append(Started(daemon: daemon, process: try daemon.start(words)))

@@ -85,6 +85,8 @@ struct ProcessIdentity: Equatable, Sendable {
 
 /// One process of a cell: its folder, log and pid file.
 struct Daemon: Sendable {
+    static let notifier = "notifier"
+
     let folder: CellFolder
     /// `master-1`, `chunkserver-1`, `mount`, …
     let name: String

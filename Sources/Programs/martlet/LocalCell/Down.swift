@@ -43,7 +43,7 @@ struct Down: ParsableCommand {
         losses += killedMounts.map { "\($0) was killed, so its last writes may be lost" }
         losses += daemons.flatMap { $0.lossRecord.take() }.filter { !losses.contains($0) }
         killed += killedMounts
-        for prefix in ["chunkserver-", "master-"] {
+        for prefix in [Daemon.notifier, "chunkserver-", "master-"] {
             killed += Self.stop(Daemon.all(in: folder, prefix: prefix), patience)
         }
         if let mount = description.mount { try Self.clear(MountPoint(mount.path)) }

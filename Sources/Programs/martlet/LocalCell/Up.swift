@@ -92,6 +92,7 @@ struct Up: ParsableCommand {
         do throws(MartletError) {
             try starter.startServers()
             lacks = try starter.waitUntilServing()
+            try starter.startNotifier()
             try starter.startMount(isWritable: lacks.isEmpty)
         } catch {
             if isNew { starter.undo() }

@@ -128,6 +128,7 @@ struct ChunkServerServe: ParsableCommand {
             try running.start(configuration, options, in: target, Logger(label: disk.name))
         }
         witness.follow(running)
+        server.leaveContact(masters, address: address ?? server.listen, logger)
         server.waitForEnd(logger)
         running.stop()
     }

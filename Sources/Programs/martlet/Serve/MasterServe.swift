@@ -110,6 +110,7 @@ struct MasterServe: ParsableCommand {
                 configuration, master, logger: logger,
                 halted: halt(logger))
             logger.info("serving", metadata: ["address": "\(running.address.network)"])
+            server.leaveContact(masters, address: own ?? running.address.network, logger)
             server.waitForEnd(logger)
             running.stop()
         } catch {

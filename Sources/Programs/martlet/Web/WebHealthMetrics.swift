@@ -6,6 +6,7 @@
 
 import Base
 import Glibc
+import MartletAdmin
 import MartletKit
 import Platform
 import Transport
@@ -68,11 +69,10 @@ final class WebHealthMetrics: Sendable {
     private func refresh(_ health: () -> [Measure]) {
         let start = BootClock.now()
         let text = Measures(health()).text
-        // The check takes longer in a large cell, so it runs less often there.
-        let pause = Interval(nanoseconds: (BootClock.now() - start).nanoseconds * 20)
+        let pause = HealthReport.pause(after: BootClock.now() - start)
         state.withLock { state in
             state.text = Array(text.utf8)
-            state.expires = BootClock.now() + min(max(pause, .seconds(5)), .seconds(30))
+            state.expires = BootClock.now() + pause
             state.isRefreshing = false
         }
     }

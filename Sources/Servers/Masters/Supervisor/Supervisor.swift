@@ -173,7 +173,7 @@ package struct Supervisor: Sendable {
                     + "identifiers", isAlarm: true)
         // Completing one of these commands does not trigger a round, even after a failure.
         case .seed, .event, .volumeStep, .archive, .schedule, .coldBarrier, .exemption, .date,
-            .verdicts, .locks:
+            .verdicts, .locks, .diskLabel:
             return
         case .changeGroup(let group): groups.finishChange(of: group)
         case .createSet, .createGroup, .operate, .skipRestore, .absentDisks, .tick, .checkpoint,

@@ -52,6 +52,8 @@ package struct NodeSurroundings: Hashable, Sendable {
     package var hostFaults: [PeerIdentity: HostFault] = [:]
     /// The last reports of this master, and of the servers that have been connected to it.
     package var encryption: [PeerIdentity: EncryptionReport] = [:]
+    /// The last label of each disk that has been connected to this master.
+    package var diskLabels: [ServerID: DiskLabel] = [:]
 
     /// Surroundings without keys or clients.
     package init(space: DiskSpace, connections: ConnectionCounts) {

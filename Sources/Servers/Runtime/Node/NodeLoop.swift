@@ -113,6 +113,8 @@ package final class NodeLoop: LinkOwner, @unchecked Sendable {
     private var measuring: Set<ConnectionID> = []
     private var hosts = HostWatch()
     private let isBesideKey: Bool
+    /// Nil for a master.
+    private let label: DiskLabel?
     private var isUpgraded = false
     /// After a change, the core receives this at the start of the next turn.
     private var surroundings = NodeSurroundings(space: DiskSpace(), connections: ConnectionCounts())
@@ -182,6 +184,12 @@ package final class NodeLoop: LinkOwner, @unchecked Sendable {
         admission = Admission(masters: configuration.masters.map(\.id))
         identity = configuration.identity
         isBesideKey = configuration.keyPath.map(disk.sharesDevice) ?? false
+        label =
+            configuration.identity.role == .master
+            ? nil
+            : Hardware.label(
+                of: ServerID(rawValue: configuration.identity.node), in: configuration.folder,
+                on: configuration.host ?? hostName())
         fileSystemSalt =
             configuration.host == nil
             ? 0 : UInt64(Checksum(of: Array(Machine.bootID.utf8)).value) << 32
@@ -437,6 +445,11 @@ extension NodeLoop {
                 isEncrypted: disk.inventory.seal != nil, isBesideKey: isBesideKey)
         }
         record(encryption, of: identity)
+        if let link, let label, link.peer?.identity.role == .master,
+            link.peer?.version == Release.current.version
+        {
+            _ = PeerRoute.give(label.frame(), to: link)
+        }
         let links =
             link.map { [$0] } ?? routes.values.compactMap { $0.links.first(where: \.isOpen) }
         for link in links where link.peer?.identity.role == .master {
@@ -454,6 +467,11 @@ extension NodeLoop {
     private func receiveHostReport(_ frame: Frame, on link: Link) {
         guard let peer = link.peer else { return }
         do throws(DecodeError) {
+            if frame.kind == .diskLabel {
+                let label = try DiskLabel(frame)
+                (surroundings.diskLabels[label.server], hasNewSurroundings) = (label, true)
+                return
+            }
             guard frame.kind == .hostReport else {
                 return record(try EncryptionReport(frame), of: peer.identity)
             }
@@ -700,7 +718,9 @@ extension NodeLoop {
             add(.frame(from: .client(connection), frame))
         case .node(let route, _) where frame.kind == .keyReport:
             receiveKeyReport(frame, from: route.peer, on: link)
-        case .node where frame.kind == .hostReport || frame.kind == .encryptionReport:
+        case .node
+        where frame.kind == .hostReport || frame.kind == .encryptionReport
+            || frame.kind == .diskLabel:
             receiveHostReport(frame, on: link)
         case .node(let route, _):
             link.delayAcknowledgements()

@@ -195,6 +195,11 @@ package struct CellEvent: Hashable, Listed {
         /// The name is a key's name, a space, and an address from which it had not been used.
         case keyUsed = 60
         case keyCopyChecked = 61
+        /// The subject of these two is a receiver's number; the name is its label.
+        case receiverAdded = 70
+        case receiverRemoved = 71
+        /// The subject is a server; the remark says where its disk is.
+        case diskFailed = 72
 
         /// The rule that introduced this kind.
         package var rule: Rule {

@@ -69,8 +69,12 @@ package enum Operation: Hashable, Coded {
     case acceptFiles([InodeID])
     /// Sets the medium of a disk. One that its server has detected never replaces an operator's.
     case setMedium(DiskID, Medium, isDetected: Bool)
-    /// Records that a copy of the storage key with this fingerprint has been verified.
+    /// Records that a copy of the storage key with this fingerprint has been verified. A key
+    /// file without a storage key has the fingerprint 0.
     case noteKeyCopy(UInt64)
+    indirect case notify(NotifyChange)
+    /// Records where a disk is, and whether the leader has seen it fail.
+    indirect case labelDisk(DiskLabel, hasFailed: Bool)
 
     package func encode(into writer: inout ByteWriter) {
         switch self {
@@ -96,6 +100,8 @@ package enum Operation: Hashable, Coded {
         case .doubtSet(let set, let number): writer.put(tag: 27, set, number)
         case .acceptFiles(let files): writer.put(tag: 28, files)
         case .noteKeyCopy(let key): writer.put(tag: 29, key)
+        case .notify(let change): writer.put(tag: 30, change)
+        case .labelDisk(let label, let hasFailed): writer.put(tag: 31, label, hasFailed)
         case .setMedium(let disk, let medium, let isDetected):
             writer.put(tag: 26, disk, medium, isDetected)
         case .configure(let settings): writer.put(tag: 13, settings)
@@ -155,6 +161,8 @@ package enum Operation: Hashable, Coded {
         case 27: self = try .doubtSet(reader.get(), intactThrough: reader.get())
         case 28: self = try .acceptFiles(reader.get(atMost: Verdicts.limit))
         case 29: self = try .noteKeyCopy(reader.get())
+        case 30: self = try .notify(reader.get())
+        case 31: self = try .labelDisk(reader.get(), hasFailed: reader.get())
         case let tag: throw .invalid(field: "operation", value: UInt64(tag))
         }
     }
@@ -275,6 +283,8 @@ package struct Refusal: Error, Hashable, Listed, CustomStringConvertible {
         case usedName = 25
         case unknownKey = 26
         case tooManyKeys = 27
+        case tooManyReceivers = 70
+        case unknownReceiver = 71
         case unknownVolume = 28
         case isVolume = 29
         case tooManyVolumes = 30
@@ -343,6 +353,9 @@ package struct Refusal: Error, Hashable, Listed, CustomStringConvertible {
                 + "wait until martlet health reports no such sets, or add --force if the disk is "
                 + "permanently lost"
         case .unknownClient: "there is no client \(subject) (martlet client list)"
+        case .tooManyReceivers:
+            "a cell has at most \(Receiver.limit) receivers: remove one, or use a mailing list"
+        case .unknownReceiver: "there is no such receiver; martlet notify list shows their numbers"
         case .badSetting: "the value is not valid for this setting"
         case .usedName: "a key with this name already exists (martlet key list)"
         case .tooManyKeys:

@@ -37,7 +37,7 @@ extension Operation {
         // Log format 5 stores this umask as the absence of one.
         case .allow(let key):
             key.owner?.umask == 0o022 || !Release.previous.rules.has(key.role.rule)
-        case .doubtSet, .acceptFiles, .noteKeyCopy: true
+        case .doubtSet, .acceptFiles, .noteKeyCopy, .notify, .labelDisk: true
         case .together(let operations, _): operations.contains(where: \.needsUpgrade)
         default: false
         }

@@ -85,6 +85,14 @@ extension String {
         return unicodeScalars.flatMap(\.bytes)
     }
 
+    /// The text, or else its beginning and an ellipsis, in at most `limit` bytes of UTF-8.
+    package func clipped(to limit: Int) -> String {
+        guard utf8.count > limit else { return self }
+        var bytes = Array(utf8.prefix(limit - 2))
+        while let last = bytes.popLast(), UTF8.isContinuation(last) {}
+        return String(decoding: bytes, as: UTF8.self) + "..."
+    }
+
     /// The text for a terminal or a log. Invalid bytes and control characters, except newline and
     /// tab, become escapes such as `\ooo`.
     package var printable: String {

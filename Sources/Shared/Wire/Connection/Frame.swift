@@ -55,6 +55,7 @@ package enum FrameKind: UInt16, Hashable, Sendable, CaseIterable {
     case archiveWrite = 92
     case archiveQuery = 93
     case archiveReply = 94
+    case diskLabel = 95
     case probeRequest = 98
     case probeReply = 99
     case measures = 96

@@ -42,7 +42,9 @@ package struct MetadataRequest: Message {
             .query(.read(.volume(.parents))), .query(.read(.volume(.verdicts))),
             .query(.read(.volume(.account))),
             .query(.admin(.cell(.keyActivity))), .query(.admin(.cell(.keySecrets))),
-            .query(.admin(.cell(.encryption))), .query(.admin(.cell(.certificate))):
+            .query(.admin(.cell(.encryption))), .query(.admin(.cell(.certificate))),
+            .query(.admin(.cell(.notifications))), .query(.admin(.cell(.checkIn))),
+            .query(.admin(.cell(.diskLabels))):
             true
         case .query: false
         }

@@ -38,6 +38,10 @@ package enum CellQuery: Hashable, Coded {
     case keySecrets(UInt64)
     case encryption
     case certificate(CertificateRequest)
+    case notifications
+    indirect case checkIn(NotifierCheckIn)
+    /// The labels of those of the servers' disks that have one.
+    case diskLabels([ServerID])
 
     package func encode(into writer: inout ByteWriter) {
         switch self {
@@ -48,6 +52,9 @@ package enum CellQuery: Hashable, Coded {
         case .keySecrets(let id): writer.put(tag: 33, id)
         case .encryption: writer.write(34 as UInt8)
         case .certificate(let request): writer.put(tag: 35, request)
+        case .notifications: writer.write(36 as UInt8)
+        case .checkIn(let checkIn): writer.put(tag: 37, checkIn)
+        case .diskLabels(let servers): writer.put(tag: 38, servers)
         case .diagnostics: writer.write(1 as UInt8)
         case .grayFaults: writer.write(20 as UInt8)
         case .clients(let last): writer.put(tag: 2, last)
@@ -90,6 +97,9 @@ package enum CellQuery: Hashable, Coded {
         case 33: self = try .keySecrets(reader.get())
         case 34: self = .encryption
         case 35: self = try .certificate(reader.get())
+        case 36: self = .notifications
+        case 37: self = try .checkIn(reader.get())
+        case 38: self = try .diskLabels(reader.get(atMost: DiskLabel.page))
         case let tag: throw .invalid(field: "cell query", value: UInt64(tag))
         }
     }
@@ -121,6 +131,9 @@ package enum CellReply: Hashable, Coded {
     case encryption(EncryptionFacts)
     /// A chain in DER; empty if the request is invalid.
     case certificate([[UInt8]])
+    indirect case notifications(NotifyFacts)
+    indirect case checkIn(NotifierOrders)
+    case diskLabels([DiskLabel])
 
     /// The maximum number of servers in one page of the status.
     package static let statusPage = 1_024
@@ -143,7 +156,7 @@ package enum CellReply: Hashable, Coded {
         // These name only servers, keys, volumes and the labels of clients.
         case .grayFaults, .status, .summary, .sets, .faults, .archive, .space, .keyUse, .hosts,
             .master, .orphans, .storage, .groups, .keyActivity, .keySecrets, .encryption,
-            .certificate:
+            .certificate, .notifications, .checkIn, .diskLabels:
             return self
         case .keys: return .keys([])
         }
@@ -180,6 +193,9 @@ package enum CellReply: Hashable, Coded {
         case .keySecrets(let secrets): writer.put(tag: 33, secrets)
         case .encryption(let facts): writer.put(tag: 34, facts)
         case .certificate(let chain): writer.put(tag: 35, chain)
+        case .notifications(let facts): writer.put(tag: 36, facts)
+        case .checkIn(let orders): writer.put(tag: 37, orders)
+        case .diskLabels(let labels): writer.put(tag: 38, labels)
         }
     }
 
@@ -205,6 +221,9 @@ package enum CellReply: Hashable, Coded {
         case 32: self = try .keyActivity(reader.get(atMost: ClientKey.bound))
         case 33: self = try .keySecrets(reader.get(atMost: Hello.mostKeys))
         case 34: self = try .encryption(reader.get())
+        case 36: self = try .notifications(reader.get())
+        case 37: self = try .checkIn(reader.get())
+        case 38: self = try .diskLabels(reader.get(atMost: DiskLabel.page))
         case 35: self = try .certificate(reader.get(atMost: Hello.mostKeys))
         case let tag: throw .invalid(field: "cell reply", value: UInt64(tag))
         }

@@ -4,11 +4,6 @@ package import Base
 
 private let textLimit = 600
 
-/// A Unicode scalar takes at most four bytes.
-private func shortened(_ text: String) -> String {
-    text.utf8.count <= textLimit ? text : String(text.unicodeScalars.prefix(textLimit / 4))
-}
-
 /// A process that runs the previous release, or a server that the upgrade still waits for.
 package struct OlderRelease: Hashable, Listed {
     package var role: PeerRole
@@ -24,7 +19,7 @@ package struct OlderRelease: Hashable, Listed {
         role: PeerRole, node: UInt64, version: UInt16, origin: String = "", isRefused: Bool = false
     ) {
         (self.role, self.node, self.version) = (role, node, version)
-        (self.origin, self.isRefused) = (shortened(origin), isRefused)
+        (self.origin, self.isRefused) = (origin.clipped(to: textLimit), isRefused)
     }
     package static let fields = Fields(
         "older release", Self.init(role:node:version:origin:isRefused:),
@@ -49,7 +44,7 @@ package struct HostReport: Message, Listed {
     package init(wall: Timestamp, lacksInodes: Bool, unusedDisks: [String], logHangs: Bool = false)
     {
         (self.wall, self.lacksInodes, self.logHangs) = (wall, lacksInodes, logHangs)
-        self.unusedDisks = unusedDisks.prefix(Self.diskLimit).map(shortened)
+        self.unusedDisks = unusedDisks.prefix(Self.diskLimit).map { $0.clipped(to: textLimit) }
     }
     package static let fields = Fields(
         "host report", Self.init(wall:lacksInodes:unusedDisks:logHangs:),

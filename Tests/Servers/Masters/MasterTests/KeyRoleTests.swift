@@ -20,11 +20,11 @@ private let operations: Table = [
         [.admin],
         """
         drain removeServer removeDisk startRebalance startBalancing setRebalance scrub useJournals \
-        evict configure rest maintainMaster mute revoke renewKey acceptFiles setMedium
+        evict configure rest maintainMaster mute revoke renewKey acceptFiles setMedium notify
         """
     ),
     ([], "emptyTrash setTrashHours adopt discard acceptLoss abandonSet auditSet doubtSet"),
-    ([], "noteKeyCopy"),
+    ([], "noteKeyCopy labelDisk"),
 ]
 private let volumeChanges: Table = [
     (everyone, "acquire release refreshed thaw overlay clone cloneContent undelete restoreDeleted"),
@@ -58,10 +58,10 @@ private let cellQueries: Table = [
         observers,
         """
         diagnostics grayFaults clients status losses summary sets faults archive space keyUse \
-        hosts storage groups encryption
+        hosts storage groups encryption notifications diskLabels
         """
     ),
-    ([.admin], "keys keyActivity"), ([.admin, .gateway], "key"), ([], "orphans"),
+    ([.admin], "keys keyActivity"), ([.admin, .gateway], "key"), ([], "orphans checkIn"),
     ([.gateway], "certificate"),
 ]
 

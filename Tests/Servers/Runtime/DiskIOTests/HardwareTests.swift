@@ -28,7 +28,7 @@ private final class SampleDevices {
         defer { close(file) }
         #expect(Glibc.write(file, text + "\n", text.utf8.count + 1) > 0)
     }
-    private func link(_ entry: String, to device: String) {
+    func link(_ entry: String, to device: String) {
         #expect(symlink("\(root)/devices/\(device)", prepare(entry)) == 0)
     }
 
@@ -48,14 +48,46 @@ private final class SampleDevices {
         write("1", to: disk + "/part1/partition")
         return disk + "/part1"
     }
-    func kind(of device: String) -> Medium {
+    private func number(of device: String) -> UInt64 {
         lastMinor += 1
         link("dev/block/8:\(lastMinor)", to: device)
-        return Hardware.kind(ofDevice: 8 << 8 | lastMinor, sysfs: root)
+        return 8 << 8 | lastMinor
+    }
+    func kind(of device: String) -> Medium {
+        Hardware.kind(ofDevice: number(of: device), sysfs: root)
+    }
+    /// Without a device, the file system has a number of its own.
+    func drives(of device: String? = nil, source: String = "") -> [String] {
+        Hardware.drives(ofDevice: device.map(number) ?? 33, source: source, sysfs: root)
+            .map { "\($0.name)|\($0.model)|\($0.serial)" }
     }
 }
 
 @Suite struct HardwareTests {
+    @Test("A label names the drives below partitions, md, LUKS, LVM and btrfs")
+    func drives() {
+        let devices = SampleDevices()
+        let sata = devices.add("pci0/ata1/block/sda", model: "WDC  WD40EFRX  ")
+        devices.write("\0\u{1}\0(     WD-WCC7K1", to: sata + "/device/vpd_pg80")
+        let nvme = devices.add("pci1/nvme/nvme0/nvme0n1", model: "Fast 980")
+        devices.write("S64DNX0   ", to: nvme + "/device/serial")
+        let virtio = devices.add("pci2/virtio2/block/vdb")
+        devices.write("vol-7", to: virtio + "/serial")
+        let array = devices.add("virtual/block/md0", on: [devices.partition(of: sata), nvme])
+        let encrypted = devices.add("virtual/block/dm-0", on: [array])
+        devices.write("vault", to: encrypted + "/dm/name")
+        let both = ["sda|WDC WD40EFRX|WD-WCC7K1", "nvme0n1|Fast 980|S64DNX0"]
+        #expect(devices.drives(of: devices.add("virtual/block/dm-1", on: [encrypted])) == both)
+        #expect(devices.drives(of: virtio) == ["vdb||vol-7"])
+
+        devices.link("fs/btrfs/1234/devices/dm-0", to: encrypted)
+        devices.link("fs/btrfs/1234/devices/vdb", to: virtio)
+        for source in ["/dev/vdb", "/dev/mapper/vault"] {
+            #expect(devices.drives(source: source) == both + ["vdb||vol-7"])
+        }
+        #expect(devices.drives(source: "tank/data").isEmpty)
+    }
+
     @Test("A stacked device has the medium of the disks below it")
     func stacks() {
         let devices = SampleDevices()

@@ -45,7 +45,8 @@ spec:
   selector:
     matchLabels: {{- include "martlet.selector" $component | nindent 6 }}
   template:
-    metadata: {{- include "martlet.podMetadata" (append $component $values) | nindent 6 }}
+    {{- $default := dict "podAnnotations" (dict "kubectl.kubernetes.io/default-container" $role) }}
+    metadata: {{- include "martlet.podMetadata" (append $component (merge $default $values)) | nindent 6 }}
     spec:
       {{- include "martlet.placement" (list $ $values $cell.priorityClassName) | nindent 6 }}
       automountServiceAccountToken: false
@@ -97,6 +98,14 @@ spec:
             - {name: data, mountPath: /var/lib/martlet}
             - {name: key, mountPath: /etc/martlet, readOnly: true}
             - {name: scratch, mountPath: /tmp}
+        - name: notifier
+          {{- include "martlet.image" $ | nindent 10 }}
+          args: [notify, serve, --dir, /var/lib/martlet/notifier, --server, /var/lib/martlet/{{ $role }}]
+          securityContext: {{- include "martlet.confined" $ | nindent 12 }}
+          resources: {{- toYaml $.Values.sidecars.resources | nindent 12 }}
+          volumeMounts:
+            - {name: data, mountPath: /var/lib/martlet}
+            - {name: key, mountPath: /etc/martlet, readOnly: true}
       volumes:
         - {name: scratch, emptyDir: {medium: Memory}}
         {{- include "martlet.keyVolume" (list $ "cell") | nindent 8 }}

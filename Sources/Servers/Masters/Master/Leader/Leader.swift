@@ -35,6 +35,8 @@ struct Leader: Sendable {
     @Indirect var losses = LossAccount()
     @Indirect private var archiver: Archiver
     private var transitions: TransitionWatch
+    @Indirect private var labels = DiskLabelWatch()
+    @Indirect var notifiers: NotifierRoster
     var rollback: RollbackWatch
 
     init(_ ballot: Ballot, _ configuration: MasterConfiguration, _ context: inout MasterContext) {
@@ -46,6 +48,9 @@ struct Leader: Sendable {
         supervisor = Supervisor(&context)
         archiver = Archiver(now: context.now, time: context.logTime)
         transitions = TransitionWatch(after: context.metadata.events.all)
+        notifiers = NotifierRoster(
+            term: ballot.term, sender: context.metadata.notifications.record.sender,
+            now: context.now)
         rollback = RollbackWatch(context.metadata)
         permits.ledger.setHorizon(&supervisor.cluster, context)
     }
@@ -160,6 +165,8 @@ struct Leader: Sendable {
             accounts.dropIdleAudit(now: context.now)
             rollback.sendMarks(supervisor.cluster, &context)
             transitions.record(local, leadingSince: supervisor.cluster.servers.since, &context)
+            labels.record(
+                local.resources.surroundings.diskLabels, supervisor.cluster.servers, &context)
         default: break
         }
         return progress

@@ -277,9 +277,17 @@ extension Leader {
         switch queued.query {
         case .read(let read): try result(of: read, for: queued, context)
         case .session(let call): try result(of: call, for: queued, context)
+        case .admin(.cell(.checkIn(let checkIn))): orders(for: checkIn, context)
         case .admin(let query):
             try CellReport(self, local, context).answer(query, to: queued.address)
         }
+    }
+
+    @inline(never) private mutating func orders(
+        for checkIn: NotifierCheckIn, _ context: MasterContext
+    ) -> MetadataReply {
+        let (table, mutes) = (context.metadata.notifications, context.metadata.cellFacts.muted)
+        return .cell(.checkIn(notifiers.answer(checkIn, table, mutes: mutes, now: context.now)))
     }
 
     private mutating func result(of read: Read, for queued: QueuedQuery, _ context: MasterContext)

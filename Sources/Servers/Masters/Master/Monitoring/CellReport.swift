@@ -66,14 +66,19 @@ package struct CellReport {
         case .cell(.keySecrets(let id))
         where metadata.keys.key(key).map({ metadata.mayObtain(id, with: $0) }) != true:
             throw .notPermitted
-        case .cell(let query): return .cell(answer(query, of: key))
+        case .cell(let query): return .cell(try answer(query, of: key))
         // `MasterCore` answers these itself.
         case .order, .checkpoint, .part: throw .invalid
         }
     }
 
-    private func answer(_ query: CellQuery, of key: UInt64) -> CellReply {
+    private func answer(_ query: CellQuery, of key: UInt64) throws(FileError) -> CellReply {
         switch query {
+        // A check-in changes the leader, which answers it itself.
+        case .checkIn: throw .invalid
+        case .notifications: .notifications(notifications)
+        case .diskLabels(let ids):
+            .diskLabels(ids.compactMap { metadata.cluster.labelled($0)?.label })
         case .keySecrets(let id):
             .keySecrets(local.resources.surroundings.keys.map { $0.issue(id, to: key) })
         case .keyActivity(let ids):
@@ -214,6 +219,35 @@ package struct CellReport {
             blockingClients: leader.blockers.sessions,
             hasLostEntries: leader.rollback.hasLostEntries,
             busyPercent: local.resources.surroundings.busyPercent)
+    }
+
+    private var notifications: NotifyFacts {
+        let table = metadata.notifications
+        let receivers = table.receivers.map { receiver in
+            let known = table.record.deliveries.first { $0.receiver == receiver.number }
+            return ReceiverStatus(
+                label: receiver.label, tests: receiver.tests,
+                delivery: known ?? DeliveryStatus(receiver: receiver.number))
+        }
+        return NotifyFacts(
+            receivers: receivers, notifiers: leader.notifiers.running(now: context.now),
+            isComplete: leader.notifiers.isComplete(now: context.now),
+            taken: Precaution.allCases.filter(isTaken), declined: table.declined)
+    }
+
+    private func isTaken(_ precaution: Precaution) -> Bool {
+        switch precaution {
+        case .notify: !metadata.notifications.receivers.isEmpty
+        // A mirror gets the snapshots of its source.
+        case .snapshots:
+            metadata.tree.volumes.all.contains {
+                $0.mirror != nil || $0.schedule.mostSnapshots(lockedFor: 0) > 0
+            }
+        case .keyCopy:
+            metadata.settings.copiedKey.map { key in
+                encryption.reports.allSatisfy { $0.storageKey == key }
+            } ?? false
+        }
     }
 
     /// A removed server may have had another storage key.

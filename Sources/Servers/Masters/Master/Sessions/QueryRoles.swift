@@ -19,13 +19,14 @@ extension CellQuery {
     fileprivate var roles: [ClientKey.Role] {
         switch self {
         case .diagnostics, .grayFaults, .clients, .status, .losses, .summary, .sets, .faults,
-            .archive, .space, .keyUse, .hosts, .master, .storage, .groups, .encryption:
+            .archive, .space, .keyUse, .hosts, .master, .storage, .groups, .encryption,
+            .notifications, .diskLabels:
             [.monitor, .admin]
         case .keys, .keyActivity: [.admin]
         // `CellReport` limits the replies to the keys that the holder may obtain.
         case .key, .keySecrets: [.admin, .gateway]
         case .certificate: [.gateway]
-        case .orphans: []
+        case .orphans, .checkIn: []
         }
     }
 }

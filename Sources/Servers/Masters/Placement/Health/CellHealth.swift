@@ -197,6 +197,7 @@ package struct HealthFinding: Hashable, Sendable {
         case archiveBehind = "ARCHIVE_BEHIND"
         case keyRotationUnfinished = "KEY_ROTATION_UNFINISHED"
         case keyExpiring = "KEY_EXPIRING"
+        case notifyFailed = "NOTIFY_FAILED"
         case volumeNearlyFull = "VOLUME_NEARLY_FULL"
         case volumeMetadataLimit = "VOLUME_METADATA_LIMIT"
         case snapshotMissed = "SNAPSHOT_MISSED"

@@ -13,7 +13,7 @@ package enum Purpose: Hashable, Sendable {
     case coldBarrier(VolumeID)
     case createSet, createGroup, confirm, operate, seed, skipRestore, absentDisks
     case tick, checkpoint, fence, event, volumeStep, archive, exemption, eviction, date, verdicts
-    case locks
+    case locks, diskLabel
 }
 
 package struct Proposals: Sendable {
