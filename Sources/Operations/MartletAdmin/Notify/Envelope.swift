@@ -28,7 +28,7 @@ package struct Envelope: Sendable {
                 "Content-Transfer-Encoding: 8bit",
             ]
             input = headers.joined(separator: "\n") + "\n\n" + body + "\n"
-        case .webhook(let url, _):
+        case .webhook(let url, let origin):
             // -q must come first. It keeps curl from reading a .curlrc.
             arguments = ["-q", "--silent", "--globoff", "--config", "-"]
             // Slack and Mattermost show `text`. The headers make ntfy show the other two fields.
@@ -45,6 +45,8 @@ package struct Envelope: Sendable {
                 ("max-time", "\(Self.timeout.wholeSeconds)"), ("write-out", "%{http_code}"),
                 ("data-raw", content.encoded()),
             ]
+            // A proxy would see a plain request, which is meant for this host.
+            if origin.hasPrefix("http:") { options.append(("noproxy", "*")) }
             options += headers.map { ("header", $0) }
             input = options.map { "\($0.0) = \(Self.quoted($0.1))\n" }.joined()
         }

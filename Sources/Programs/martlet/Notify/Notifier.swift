@@ -46,6 +46,7 @@ struct Notifier {
     private var sender: Sender?
     private var outage: Outbox
     private var silentSince: Instant?
+    private var nextProbe = Instant.zero
     /// The last error of each activity, so that the log has it once.
     private var errors: [String: MartletError.Kind] = [:]
 
@@ -237,9 +238,13 @@ struct Notifier {
             $0.code == Observation.outageCode && $0.until > WallClock.now()
         }
         if !outage.ledger.hasOpenFinding {
-            guard !isMuted, length >= OutageTurn.shortest,
-                let wait = OutageTurn.wait(behind: memory.brief.ahead ?? []), length >= wait
-            else { return }
+            guard !isMuted, length >= OutageTurn.shortest, BootClock.now() >= nextProbe else {
+                return
+            }
+            let rest = OutageTurn.wait(behind: memory.brief.ahead ?? []).map { $0 - length }
+            // The hosts ahead may still fail.
+            nextProbe = BootClock.now() + min(rest ?? OutageTurn.shortest, OutageTurn.shortest)
+            guard let rest, rest <= .zero else { return }
         }
         observeOutage(Observation(outage: error, of: length, on: host))
     }
