@@ -94,9 +94,9 @@ extension VolumeUsage {
 }
 
 extension OwnerUsage {
-    /// An owner without files and without a quota. A default spares root.
+    /// An owner without files and without a quota.
     init(new owner: FileOwner, each: OwnerUsage?) {
-        let limit = owner.id == 0 ? nil : each?.limit
+        let limit = owner.obeysDefault ? each?.limit : nil
         self.init(owner, used: .zero, own: OwnerQuota(), limit: limit ?? .unlimited)
     }
 }

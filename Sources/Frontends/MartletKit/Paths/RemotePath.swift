@@ -152,11 +152,6 @@ package struct RemotePath: Sendable {
     }
 }
 
-extension [UInt8] {
-    /// The components of a path, without empty ones.
-    package var pathNames: PathNames { split(separator: UInt8(ascii: "/")).map(Array.init) }
-}
-
 /// A name in a directory of the cell.
 struct RemotePlace: Sendable {
     var parent: InodeID

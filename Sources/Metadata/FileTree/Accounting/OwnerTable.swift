@@ -95,9 +95,8 @@ extension VolumeTable {
         }
     }
 
-    /// The default quotas spare root, who must be able to repair what its users have filled.
     func limit(of owner: FileOwner, in id: VolumeID, own: OwnerQuota) -> VolumeUsage {
-        let each = owner.id == 0 || owner.isDefault ? nil : limits[OwnerKey(id, .each(owner.kind))]
+        let each = owner.obeysDefault ? limits[OwnerKey(id, .each(owner.kind))] : nil
         return own.limit(default: each?.quota.limit(default: .unlimited) ?? .unlimited)
     }
 

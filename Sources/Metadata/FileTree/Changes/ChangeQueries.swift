@@ -22,7 +22,7 @@ extension TreeAccess {
 
     /// Throws loop for a path that leads through a symbolic link.
     private func subject(at path: [UInt8]) throws(FileError) -> Subject {
-        let names = path.split(separator: UInt8(ascii: "/")).map(Array.init)
+        let names = path.pathNames
         var subject = Subject(
             path: names.flatMap { [UInt8(ascii: "/")] + $0 }, inode: base,
             directory: try enter(base).inode)

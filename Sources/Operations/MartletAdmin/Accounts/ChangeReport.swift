@@ -179,7 +179,7 @@ extension ChangeFeed {
         return missing + [late].compactMap(\.self)
     }
 
-    fileprivate var coverage: JSON {
+    var coverage: JSON {
         JSON([
             "schema": 1, "path": shownPath.name, "unrecorded": unrecordedPaths.map(\.text),
             "complete_since": start.completeSince.map(Amounts.time),

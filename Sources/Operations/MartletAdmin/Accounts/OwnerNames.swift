@@ -30,6 +30,14 @@ package struct OwnerNames: Sendable {
         }
     }
 
+    /// Parses a number, or a name on this host.
+    package static func number(of text: String, _ kind: FileOwner.Kind) -> UInt32? {
+        UInt32(text)
+            ?? library.withLock { _ in
+                kind == .user ? getpwnam(text)?.pointee.pw_uid : getgrnam(text)?.pointee.gr_gid
+            }
+    }
+
     package subscript(owner: FileOwner) -> String? { names[owner] }
 
     /// The name, or else the number.

@@ -35,6 +35,11 @@ package struct TotalsReport: Report {
         (self.order, self.isHuman) = (order, isHuman)
     }
 
+    package mutating func append(_ other: TotalsReport) {
+        entries += other.entries
+        unreadable += other.unreadable
+    }
+
     /// Appends a survey. `path` is the text for its top.
     package mutating func add(_ survey: TreeSurvey, as path: [UInt8]) {
         let (rows, order) = (survey.rows, order)

@@ -28,7 +28,7 @@ package struct UnreadableFile {
     package var fails: Bool { has(.lost) || has(.doubtful) }
 
     /// The components of its path.
-    package var names: [[UInt8]] { path.split(separator: UInt8(ascii: "/")).map(Array.init) }
+    package var names: [[UInt8]] { path.pathNames }
 
     package func isWithin(_ directory: RemotePath) -> Bool { names.starts(with: directory.names) }
 

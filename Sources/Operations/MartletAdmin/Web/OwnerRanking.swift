@@ -1,7 +1,6 @@
 // The first users or groups of a volume in some order, or one that is asked for.
 
 import Base
-import Glibc
 import MartletKit
 import VolumeTools
 import Wire
@@ -15,7 +14,7 @@ extension OwnerReport {
         let kinds: [String: FileOwner.Kind] = ["user": .user, "group": .group]
         let kind = try subject.value("KIND") { kinds[$0] } ?? .user
         let order = try subject.value("ORDER", Order.init(rawValue:)) ?? .size
-        let wanted = try subject.value("OWNER") { UInt32($0) ?? Self.number(of: $0, kind) }
+        let wanted = try subject.value("OWNER") { OwnerNames.number(of: $0, kind) }
         let service = VolumeService(admin.fileSystem, admin.cancellation)
         let volume = try service.volume(around: subject.path)
         try service.gather(in: volume)
@@ -23,19 +22,5 @@ extension OwnerReport {
             .filter { wanted == nil || $0.owner.id == wanted || $0.owner.isDefault }
         let limit = Self.ranked + owners.count { $0.owner.isDefault }
         self.init(owners, in: volume?.path, sortedBy: order, limit: limit)
-    }
-
-    /// Several queries run at once, so this uses the reentrant functions.
-    private static func number(of name: String, _ kind: FileOwner.Kind) -> UInt32? {
-        // The entry of a group lists all its members.
-        var buffer = [CChar](repeating: 0, count: 1 << 20)
-        if kind == .user {
-            var (entry, found) = (passwd(), UnsafeMutablePointer<passwd>?.none)
-            getpwnam_r(name, &entry, &buffer, 1 << 20, &found)
-            return found == nil ? nil : entry.pw_uid
-        }
-        var (entry, found) = (group(), UnsafeMutablePointer<group>?.none)
-        getgrnam_r(name, &entry, &buffer, 1 << 20, &found)
-        return found == nil ? nil : entry.gr_gid
     }
 }

@@ -44,12 +44,11 @@ struct RecentChanges: JSONConvertible {
             (end, span) = (source.numbers.lowerBound, min(span * 2, Self.spans.upperBound))
         }
         let older = changes.count > Self.limit ? changes[Self.limit - 1]["id"] : nil
-        json = JSON([
-            "schema": 1, "path": whole.shownPath.name,
-            "unrecorded": whole.unrecordedPaths.map(\.text),
-            "complete_since": whole.start.completeSince.map(Amounts.time),
-            "changes": Array(changes.prefix(Self.limit)),
-            "older": older ?? (end > first ? (end + 1).json : .null),
-        ])
+        json =
+            whole.coverage
+            + JSON([
+                "changes": Array(changes.prefix(Self.limit)),
+                "older": older ?? (end > first ? (end + 1).json : .null),
+            ])
     }
 }

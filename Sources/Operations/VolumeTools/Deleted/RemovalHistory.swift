@@ -40,7 +40,7 @@ package struct RemovalHistory: Sendable {
 
     package init(_ entries: [DeletedEntry]) {
         items = Self.inOrder(entries).map {
-            let names = $0.file.path.split(separator: UInt8(ascii: "/")).map(Array.init)
+            let names = $0.file.path.pathNames
             return Item(entry: $0, names: names, kind: names.last.flatMap(TemporaryKind.init))
         }
         numberRemovals()

@@ -28,7 +28,7 @@ struct MirrorRepair {
     func run(on mirror: inout Mirror, lost: [VolumeReplicator.LostPath], _ claim: HeldClaim) throws
         -> Int
     {
-        let depth = mirror.volume.path.split(separator: UInt8(ascii: "/")).count
+        let depth = mirror.volume.path.pathNames.count
         // A resumed stream would build on the staged data.
         if mirror.state.incoming != 0,
             lost.contains(where: { $0.names.dropFirst(depth).first == StreamCatalog.stagingName })

@@ -10,6 +10,11 @@ import Platform
 
 struct ChangeFollower {
     private static let passingErrors: [Int32?] = [ETIMEDOUT, EAGAIN, EINTR]
+    /// Without output, the cursor is stored only rarely, so that followers whose files lie in the
+    /// cell do not keep each other busy. It is stored sooner once it lags by `lag` changes.
+    private static let silentStore = (
+        idle: Interval.seconds(3_600), lagging: Interval.seconds(5), lag: UInt64(64)
+    )
 
     private let asJSON: Bool
     private let stopped = Latch()
@@ -43,8 +48,10 @@ struct ChangeFollower {
             }
             // The changes of other paths move the cursor too, as do those of the cursor's file.
             let lead = feed.cursor.position.number - (file?.stored?.position.number ?? 0)
+            let pause =
+                lead > Self.silentStore.lag ? Self.silentStore.lagging : Self.silentStore.idle
             if changes.contains(where: { file?.explains($0) == false })
-                || BootClock.now() - lastStore >= .seconds(lead > 64 ? 5 : 3_600)
+                || BootClock.now() - lastStore >= pause
             {
                 try file?.store(feed.cursor)
                 lastStore = BootClock.now()

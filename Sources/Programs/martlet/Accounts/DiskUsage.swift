@@ -44,12 +44,11 @@ struct DiskUsage: ParsableCommand {
             let survey = try accounting(name.name) { () throws(FileError) in
                 try TreeSurvey(of: path, depth: depth, source)
             }
-            all.add(survey, as: name)
-            guard !json else { return }
-            // A later path that fails must not take this result with it.
             var one = empty
             one.add(survey, as: name)
-            print(one, asJSON: false)
+            all.append(one)
+            // A later path that fails must not take this result with it.
+            if !json { print(one, asJSON: false) }
         }
         if json { print(all, asJSON: true) }
         for path in all.unreadable {

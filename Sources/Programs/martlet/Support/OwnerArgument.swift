@@ -9,16 +9,12 @@ import MartletKit
 private struct UnixNames {
     let argument: String
 
-    func user(_ text: String) throws(MartletError) -> UInt32 {
-        try id(text, "user", named: getpwnam(text)?.pointee.pw_uid)
-    }
-    func group(_ text: String) throws(MartletError) -> UInt32 {
-        try id(text, "group", named: getgrnam(text)?.pointee.gr_gid)
-    }
+    func user(_ text: String) throws(MartletError) -> UInt32 { try id(text, .user) }
+    func group(_ text: String) throws(MartletError) -> UInt32 { try id(text, .group) }
 
-    private func id(_ text: String, _ kind: String, named: UInt32?) throws(MartletError) -> UInt32 {
+    func id(_ text: String, _ kind: FileOwner.Kind) throws(MartletError) -> UInt32 {
         // chown(2) reserves the highest number.
-        if let id = UInt32(text) ?? named, id != .max { return id }
+        if let id = OwnerNames.number(of: text, kind), id != .max { return id }
         throw MartletError(
             .usage,
             "\(argument): '\(text)' is neither a \(kind) on this host nor a number below "
@@ -41,8 +37,7 @@ private struct UnixNames {
 extension FileOwner {
     /// Parses a number, or a name on this host.
     init(_ kind: Kind, _ text: String, of option: String) throws(MartletError) {
-        let names = UnixNames(argument: option)
-        self.init(kind, kind == .user ? try names.user(text) : try names.group(text))
+        self.init(kind, try UnixNames(argument: option).id(text, kind))
     }
 }
 

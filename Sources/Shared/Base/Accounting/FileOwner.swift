@@ -15,6 +15,8 @@ package struct FileOwner: Hashable, Comparable, Coded {
     package static func each(_ kind: Kind) -> FileOwner { FileOwner(kind, .max) }
 
     package var isDefault: Bool { id == .max }
+    /// The default quotas spare root, who must be able to repair what its users have filled.
+    package var obeysDefault: Bool { id != 0 && !isDefault }
     package static func < (left: Self, right: Self) -> Bool {
         left.kind == right.kind ? left.id < right.id : left.kind == .user
     }

@@ -151,3 +151,8 @@ extension String {
     private static let special = Set(" !\"$&'()*;<=>?[\\^`|".unicodeScalars)
     private static let specialInQuotes = Set("!\"$&()*;<=>?[\\^`|{}".unicodeScalars)
 }
+
+extension [UInt8] {
+    /// The components of a path, without empty ones.
+    package var pathNames: [[UInt8]] { split(separator: UInt8(ascii: "/")).map(Array.init) }
+}
