@@ -1,5 +1,6 @@
-// copy_file_range. Whole blocks whose target has never been written are copied by the chunk
-// servers. All other bytes, and copies that the servers refuse, pass through this client.
+// copy_file_range. Whole chunks are shared where that is possible. Otherwise, whole blocks whose
+// target has never been written are copied by the chunk servers. All other bytes, and copies that
+// the servers refuse, pass through this client.
 //
 // Invariant: when a call returns, the file contains the bytes that it reports, and its size covers
 // them.
@@ -11,15 +12,14 @@ package import ClientSessions
 import Platform
 
 extension FileEditor {
-    /// The limit for one call, so that the caller can be killed between calls.
-    private static let most: UInt64 = 64 << 20
     private static let piece = 1 << 20
 
-    /// Copies up to `count` bytes. Returns their number, or 0 at the end of the source. Errors:
-    /// badHandle, and those of reading and writing if nothing was copied.
+    /// Copies up to `count` bytes. Returns their number, or 0 at the end of the source. `most`
+    /// limits the bytes that are not shared, so that the caller can be killed between calls.
+    /// Errors: badHandle, and those of reading and writing if nothing was copied.
     package func copy(
         _ source: OpenFile, from offset: UInt64, to target: OpenFile, at start: UInt64,
-        count: UInt64, _ cancellation: Cancellation? = nil
+        count: UInt64, most: UInt64 = 64 << 20, _ cancellation: Cancellation? = nil
     ) throws(FileError) -> UInt64 {
         guard source.options.read, target.options.write else { throw .badHandle }
         guard start < Limits.fileSize else { throw .tooLarge }
@@ -31,7 +31,14 @@ extension FileEditor {
         try data.flusher.settle(source.node, deadline)
         let size = source.node.size
         guard offset < size else { return 0 }
-        let count = min(count, size - offset, Limits.fileSize - start, Self.most)
+        var count = min(count, size - offset, Limits.fileSize - start)
+        if offset == start {
+            let shared = try share(start..<start + count, of: source, with: target, deadline)
+            if shared > 0 { return shared }
+            // The next call can then begin with a whole chunk.
+            count = min(count, UInt64(Limits.chunk) - start % UInt64(Limits.chunk))
+        }
+        count = min(count, most)
         var done: UInt64 = 0
         do throws(FileError) {
             while done < count {

@@ -175,6 +175,11 @@ package final class FileSystem: Sendable {
         masters.close()
     }
 
+    /// Whether the features of the current release are on.
+    package func isUpgraded(_ cancellation: Cancellation? = nil) throws(FileError) -> Bool {
+        try masters.isUpgraded(Deadline(timeout, cancellation))
+    }
+
     func deadline(_ cancellation: Cancellation?) -> Deadline {
         Deadline(fileTimeout, cancellation)
     }

@@ -193,6 +193,8 @@ package final class Recalls: Sendable {
         let flushed = inodes.filter {
             (try? files.settle($0, isStalled($0) ? brief : deadline)) != nil
         }
+        // A closed file must not count as being written, or it could not be cloned (V34).
+        files.dropClosed(flushed, isUrgent: true)
         try? metadata.ask(.notice(.flushed(flushed)), in: session, Deadline(Limits.requestTimeout))
     }
 

@@ -594,7 +594,7 @@ extension MetadataRequest {
         guard case .change(.volume(let change)) = body else { return isDump ? "the dump" : nil }
         return switch change {
         case .acquire, .thaw, .overlay: "a write"
-        case .clone, .cloneContent: "a copy"
+        case .clone, .cloneContent, .freezeSource, .share: "a copy"
         case .undelete, .restoreDeleted: "a restore"
         default: "a change of the volume"
         }

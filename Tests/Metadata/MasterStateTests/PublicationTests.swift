@@ -220,7 +220,7 @@ extension VolumeCell {
         }
     }
 
-    @Test("A live file is cloned only without writable chunks, and to another volume only later")
+    @Test("A live file is cloned only without writable chunks")
     func clones() throws {
         var volume = VolumeCell.current()
         let (frozen, writable) = (volume.put("a"), volume.put("b") { $0.freezes = false })
@@ -229,7 +229,6 @@ extension VolumeCell {
             .volume(.cloneContent(try volume.version(of: source), into: target))
         }
         volume.cell.fails(.notSupported, try clone(writable, into: inside))
-        volume.cell.fails(.notSupported, try clone(frozen, into: outside))
         volume.cell.fails(
             .invalid, try clone(frozen, into: volume.cell.create("c", in: volume.root)))
         var outdated = try volume.version(of: frozen)
@@ -237,7 +236,6 @@ extension VolumeCell {
         #expect(volume.cell.change(.volume(.cloneContent(outdated, into: inside))) == .unmet)
         volume.cell.succeeds(try clone(frozen, into: inside))
         #expect(volume.tree.volumes.used(in: volume.id).bytes == 300)
-        volume.cell.now = volume.cell.now + Limits.permitTime * 3
         volume.cell.succeeds(try clone(frozen, into: outside))
         let layers = try [frozen, inside, outside].map {
             try volume.tree.chain(of: $0, index: 0).layers

@@ -111,7 +111,8 @@ struct VolumeModel {
 
     mutating func step() {
         let isCurrent = cell.metadata.format >= 4
-        switch random.below(isCurrent ? 23 : 20) {
+        switch random.below(isCurrent ? 25 : 20) {
+        case 23...: share()
         case 20...: publish()
         case 0..<8: changeNames()
         case 8..<13: changeContent()
@@ -226,6 +227,28 @@ struct VolumeModel {
         guard case .cloned(let inodes) = cell.change(.volume(.clone([item]))) else { return }
         contents[inodes[0]] = image[source.path]?.blocks
         reached.insert("clone")
+    }
+
+    /// Appends chunks of a live file, or of one in a snapshot, to another file.
+    private mutating func share() {
+        let snapshot = random.chance(1, of: 4) ? pick(images.keys.sorted()) : nil
+        let top = snapshot.flatMap { images[$0]?.root.inSnapshot($0) } ?? .root
+        guard let source = pick(walk(top).filter { $0.entry.kind == .file })?.entry.attributes,
+            let target = anyFile()
+        else { return }
+        let (blocks, first) = (read(source), UInt32(random.below(2)))
+        var request = ChunkShare(
+            source: source.inode, truncation: 0, target: target.inode, first: first,
+            end: UInt64(4 + random.below(9)) * Self.block)
+        if case .opened(_, let layout) = cell.change(.volume(.freezeSource(request))) {
+            request.truncation = layout.truncation
+        }
+        guard case .opened(let new, _) = cell.change(.volume(.share(request))) else { return }
+        #expect(target.size <= request.start && new.size > request.start && new.size <= request.end)
+        for (block, value) in blocks where (request.start..<new.size).contains(block * Self.block) {
+            contents[target.inode, default: [:]][block] = value
+            reached.insert("share")
+        }
     }
 
     /// Publishes a staged file, or a clone of any file.

@@ -133,7 +133,7 @@ func volumeModel() throws {
     }
     #expect(
         reached == [
-            "boundary", "clone", "conflict", "flatten", "live-clone", "merge", "removal",
+            "boundary", "clone", "conflict", "flatten", "live-clone", "merge", "removal", "share",
             "undelete",
         ])
 }

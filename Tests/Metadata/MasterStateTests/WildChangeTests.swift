@@ -32,7 +32,12 @@ private struct WildChanges {
         let file = random.chance(1, of: 2) ? inodes[max(inodes.count - 2, 0)] : inode()
         let end = FileEnd(inode: file, end: size(), truncation: 0, modified: time())
         let place = NamePlace(parent: inode(), name: name())
-        switch random.below(6) {
+        let share = ChunkShare(
+            source: inode(), truncation: UInt32(random.below(2)), target: inode(),
+            first: UInt32(random.below(2)), end: size())
+        switch random.below(8) {
+        case 6: return .volume(.freezeSource(share))
+        case 7: return .volume(.share(share))
         case 0: return .remove(Removal(place, if: .any, keepsDeleted: false))
         case 1: return .volume(.cloneContent(end, into: inode()))
         default:

@@ -69,6 +69,8 @@ package enum ScenarioName: String, CaseIterable, Sendable {
     case accidents
     /// Publications, conditional removals and clones beside mounts. The seed selects a story.
     case publications
+    /// `copy_file_range` beside writers of its source. The seed selects a story.
+    case copies
     /// The object store of two S3 gateways beside a mount. The seed selects a story.
     case objects
     /// Erasure coding: encodings, rebuilds and recoveries. The seed selects a story.
@@ -167,6 +169,7 @@ package func simulate(
         case .accidents: AccidentsScenario(seed: seed, random: &random)
         case .archive: ArchiveScenario(seed: seed, random: &random)
         case .publications: PublicationsScenario(seed: seed, random: &random)
+        case .copies: CopiesScenario(seed: seed, random: &random)
         case .objects: ObjectsScenario(seed: seed, random: &random)
         case .stripes: StripesScenario(seed: seed, random: &random)
         case .losses: LossesScenario(seed: seed, random: &random)

@@ -15,6 +15,7 @@ extension Samples {
         let source: Undeletion.Source = flag() ? .deleted(deletedKey()) : .directory(like: name())
         var undeletion = Undeletion(source, parent: name(), name: bytes())
         undeletion.parentModified = time()
+        let share = ChunkShare(source: name(), truncation: 1, target: name(), first: 2, end: 3)
         return [
             .unlink(parent: name(), name: bytes(), by: remover()),
             .removeDirectory(parent: name(), name: bytes(), by: remover()),
@@ -25,6 +26,8 @@ extension Samples {
             .volume(.limitMetadata(name(), 1 << 30)), .volume(.unlockSnapshot(name())),
             .volume(.lockSnapshot(name(), seconds: number())),
             .volume(.schedule(name(), VolumeSchedule(), lockSeconds: 7)),
+            .volume(.scheduleNested(name(), true)), .volume(.freezeSource(share)),
+            .volume(.share(share)),
         ]
     }
 

@@ -86,7 +86,8 @@ struct VectorCoding {
                 !(value is SetConfiguration && $0.label == "isLost")
                     && !["isMediumFixed", "isDoubted", "hasLostBlocks", "isVouched"].contains(
                         $0.label)
-                    && !($0.label == "limitsOwners" && $0.value as? Bool == false)
+                    && !(["limitsOwners", "schedulesNested"].contains($0.label)
+                        && $0.value as? Bool == false)
                     && !($0.label == "lockSeconds" && $0.value as? UInt32 == 0)
                     && !($0.value is ColdBarriers || $0.value as? StripeID == StripeID.none)
             }

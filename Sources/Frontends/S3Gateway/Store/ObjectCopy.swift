@@ -45,9 +45,8 @@ package final class ObjectCopy {
         content = info.content
         content?.upload = nil
         guard writer.cursor != nil || info.size == 0 else { throw S3Error.contentOfDirectory }
-        // A key that is limited to the source's bucket may still have permits for its chunks (V10).
-        let age = try store.now() - info.attributes.changed
-        let mayShare = !crossesBuckets || age > Limits.permitTime * 2
+        // The previous release leaves the write permits of the source bucket's keys valid (V34).
+        let mayShare = try !crossesBuckets || source.file?.fileSystem.isUpgraded() == true
         if let file = source.file, let target = writer.cursor?.file, !needsChecksum, mayShare,
             info.size >= store.tuning.frozenSize, try Self.clone(file, into: target)
         {

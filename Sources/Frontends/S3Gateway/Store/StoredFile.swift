@@ -105,7 +105,7 @@ struct ReadCursor {
         guard !rest.isEmpty else { return }
         let count = try file.fileSystem.editor.copy(
             file.handle, from: rest.lowerBound, to: target.file.handle, at: target.offset,
-            count: min(16 * Self.piece, rest.upperBound - rest.lowerBound))
+            count: rest.upperBound - rest.lowerBound, most: 16 * Self.piece)
         guard count > 0 else { throw StoredFile.changed }
         rest = rest.dropFirst(Int(count))
         target.offset += count

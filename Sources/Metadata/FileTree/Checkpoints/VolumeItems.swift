@@ -61,8 +61,8 @@ struct VolumeItemEncoder: Sendable {
         case .encoding: writer.walk(tree.stripes.encodings) { $0.put($1) }
         case .scheduleLock:
             writer.walk(
-                tree.volumes.entries, where: { $0.volume.lockSeconds > 0 },
-                { $0.put($1.key, $1.volume.lockSeconds) })
+                tree.volumes.entries, where: { $0.volume.scheduleOptions != .none },
+                { $0.put($1.key, $1.volume.scheduleOptions) })
         case .lockClock: writer.writeOnce(tree.snapshots.locks.clock) { $0.put($1) }
         case .snapshotLock: writer.walk(tree.snapshots.locks.all) { $0.put($1) }
         case .ownerQuota: writer.walk(tree.volumes.limits) { $0.put($1) }
@@ -185,8 +185,8 @@ enum VolumeItemDecoder {
     ) throws(DecodeError) -> Bool {
         switch item {
         case .scheduleLock:
-            let (id, seconds): (VolumeID, UInt32) = try (reader.get(), reader.get())
-            tree.volumes.update(id) { $0.lockSeconds = seconds }
+            let (id, options): (VolumeID, Volume.ScheduleOptions) = try (reader.get(), reader.get())
+            tree.volumes.update(id) { $0.scheduleOptions = options }
             return tree.volumes[id]?.isScheduleWithinLimit == true
         case .lockClock:
             tree.snapshots.locks.restore(try RetentionLocks.Clock(from: &reader))

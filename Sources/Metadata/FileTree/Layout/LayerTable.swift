@@ -383,11 +383,14 @@ package struct LayerTable: Sendable {
 }
 
 extension InodeRecord {
+    /// A file without a birth time predates the flag.
+    var mayHaveHoles: Bool { flags.contains(.sparse) || born == .zero }
+
     /// One of the file's writable chunks, as it would be frozen now.
     func freezing(_ place: LayoutChunk) -> FrozenChunk {
         FrozenChunk(
             place, truncation: truncation, length: chunkLength(place.chunk.index, size: size),
-            isWritten: !flags.contains(.sparse) && born != .zero)
+            isWritten: !mayHaveHoles)
     }
 }
 

@@ -224,6 +224,8 @@ extension FileTree {
         case .publish, .remove: return change.places.allSatisfy { allowsNames(in: $0.parent, key) }
         case .volume(.cloneContent(let source, let target)):
             return allows(.read, source.inode) && allows(.write, target)
+        case .volume(.freezeSource(let request)), .volume(.share(let request)):
+            return allows(.read, request.source) && allows(.write, request.target)
         case .lock(let request, _) where request.flavour.isOfApplications:
             guard key.account != nil, request.flavour == .posix else {
                 return allows(.read, request.inode) || allows(.write, request.inode)

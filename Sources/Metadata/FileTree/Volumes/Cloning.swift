@@ -27,9 +27,7 @@ extension FileTree {
     }
 
     /// The chunks with hidden data of a live file or of a file in a snapshot, from an index on.
-    private func hiddenChunks(of file: InodeID, from first: UInt32 = 0) throws(FileError)
-        -> [UInt32]
-    {
+    func hiddenChunks(of file: InodeID, from first: UInt32 = 0) throws(FileError) -> [UInt32] {
         var (inode, through) = (file, FileReference.live)
         if file.isHistorical {
             let old = try source(file)
@@ -165,22 +163,34 @@ extension FileTree {
         recount(inodes.id(slot))
     }
 
+    /// The key of the references of a live file, or of a file in a snapshot.
+    mutating func frozenContent(of file: InodeID) throws(FileError)
+        -> (file: InodeID, through: BarrierNumber)
+    {
+        guard file.isHistorical else { return (file, FileReference.live) }
+        let old = try source(file)
+        return (old.version.inode, try freezeContent(of: old))
+    }
+
+    /// The thaw freezes the chunks that the live file still shares with the snapshot.
+    private mutating func freezeContent(of source: Source) throws(FileError) -> BarrierNumber {
+        let file = source.version.inode
+        if history.content(of: file, in: source.snapshot) == nil { thaw(try slot(file)) }
+        guard let row = history.content(of: file, in: source.snapshot) else { throw .io }
+        return row.key.through
+    }
+
     private mutating func copyContent(of source: Source, to slot: Int, _ action: CloneItem.Action)
         throws(FileError)
     {
-        let old = source.version
-        // The thaw freezes the chunks that the source still shares with the snapshot.
-        if history.content(of: old.inode, in: source.snapshot) == nil {
-            thaw(try self.slot(old.inode))
-        }
-        guard let row = history.content(of: old.inode, in: source.snapshot) else { throw .io }
+        let (old, through) = (source.version, try freezeContent(of: source))
         if action != .create {
             _ = try discardContent(slot, from: 0)
             raiseContentVersion(slot)
             record(.written, slot)
         }
         share(
-            old.record, of: old.inode, through: row.key.through, with: slot,
+            old.record, of: old.inode, through: through, with: slot,
             omitsHidden: action == .shareWithoutHidden)
     }
 
@@ -197,7 +207,7 @@ extension FileTree {
         layers.truncate(file, to: old.size, &chunks)
         setSize(slot, old.size)
         self[slot].flags.remove(.sparse)
-        if old.flags.contains(.sparse) || old.born == .zero { self[slot].flags.insert(.sparse) }
+        if old.mayHaveHoles { self[slot].flags.insert(.sparse) }
     }
 
     // MARK: Clones of content (V34)
@@ -231,11 +241,9 @@ extension FileTree {
             else { return .unmet }
             let writable = chunks.layout(of: source.inode, old, first: 0, count: .max).chunks
             guard hasVolumes, writable.isEmpty else { throw .notSupported }
-            // A write permit outlives the freeze. Only a barrier of the source's volume voids it,
-            // so a snapshot of another volume could still change.
-            let since = correctsDates ? max(old.changed, volumes.counters.clockJump) : old.changed
-            guard old.volume == inodes[slot].volume || context.time - since > Footprints.memory
-            else { throw .notSupported }
+            guard context.rules.has(.safeDefaults) || hasOutlivedPermits(old, for: slot) else {
+                throw .notSupported
+            }
             try requireNoHiddenData(in: source.inode)
             _ = try discardContent(slot, from: 0)
             share(old, of: source.inode, through: FileReference.live, with: slot)

@@ -245,6 +245,7 @@ package struct Conversions: Sendable {
                 let nested = tree.volumes.volume(rootedAt: next).flatMap { tree.volumes[$0] }
                 if let nested, nested.parent == state.from {
                     tree.volumes.setParent(of: nested.id, to: state.to)
+                    tree.inheritSchedule(nested.id)
                 }
                 continue
             }

@@ -15,6 +15,10 @@ extension FileTree {
         // Under log format 3, a mirror follows its schedule between streams.
         if !rules.has(.retention), scheduled?.mirror?.incoming == 0 { scheduled?.mirror = nil }
         guard let kind = scheduled?.dueSnapshot(at: time)?.kind else { return .done }
+        guard !leavesSnapshotsToNested(id) else {
+            skipSnapshot(kind, of: id, at: time)
+            return .done
+        }
         var replaced: [BarrierNumber] = []
         if let volume = volumes[id], metadata(in: id).isAtLimit {
             // The history of the last snapshot could otherwise keep the volume at its limit.
@@ -35,6 +39,20 @@ extension FileTree {
         volumes.update(id) { $0.dueTimes[kind] = kind.nextPeriod(after: time) }
         expire(kind, in: id)
         return .done
+    }
+
+    /// The earlier snapshots of the kind expire by their age, but only one in each period.
+    private mutating func skipSnapshot(
+        _ kind: VolumeSnapshot.Kind, of id: VolumeID, at time: Timestamp
+    ) {
+        let kept = Int64(volumes[id]?.schedule.kept[kind] ?? 0)
+        let term = Interval.seconds(kept * Int64(kind.periodSeconds.lowerBound))
+        if let oldest = surplus(kind, in: id, beyond: 0).first,
+            time - (snapshots[oldest]?.taken ?? time) >= term
+        {
+            snapshots.hide(oldest)
+        }
+        volumes.update(id) { $0.dueTimes[kind] = kind.nextPeriod(after: time) }
     }
 
     /// The name for the present period. It gets a number if any other snapshot has taken it, so

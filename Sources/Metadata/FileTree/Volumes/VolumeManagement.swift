@@ -197,6 +197,9 @@ extension FileTree {
             }
         case .schedule(let id, let schedule, let seconds):
             try setSchedule(of: id, schedule, lockSeconds: seconds)
+        case .scheduleNested(let id, let isOn):
+            guard try active(id).schedulesNested != isOn else { return }
+            changeSettings(of: id) { $0.schedulesNested = isOn }
         case .limitMetadata(let id, let bytes):
             guard try active(id).supplement.metadataLimit != bytes else { return }
             changeSettings(of: id) { $0.supplement.metadataLimit = bytes }
@@ -247,6 +250,7 @@ extension FileTree {
             let (outer, time) = (changes.retention(of: volume.parent), context.time)
             changes.set(outer.isOn ? outer : .standard, of: id, at: time, isNew: true)
         }
+        inheritSchedule(id)
         Conversions.begin(volume, isRemoval: false, &self)
     }
 
@@ -261,7 +265,7 @@ extension FileTree {
         }
         volumes.update(id) {
             ($0.settings, $0.mirror, $0.supplement) = (VolumeSettings(), nil, Volume.Supplement())
-            ($0.storage, $0.lockSeconds) = (StorageOptions(), 0)
+            ($0.storage, $0.scheduleOptions) = (StorageOptions(), .none)
         }
         for limit in Array(volumes.limits(in: id)) { volumes.limits.remove(limit.key) }
         Conversions.begin(volume, isRemoval: true, &self)
@@ -288,6 +292,7 @@ extension FileTree {
     mutating func changeSettings(of id: VolumeID, _ change: (inout Volume) -> Void) {
         guard let old = volumes[id] else { return }
         reschedule(id, change)
+        passSchedule(of: id, after: old)
         note(.volumeChanged, of: id, remarks: volumes[id]?.settings(changedFrom: old) ?? [])
     }
 

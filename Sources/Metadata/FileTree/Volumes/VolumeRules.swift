@@ -12,7 +12,8 @@ extension FileTree {
         beginChange(context)
         defer { endChange() }
         switch change {
-        case .lock, .unlock, .volume(.create), .volume(.freezeCold): return true
+        case .lock, .unlock, .volume(.create), .volume(.freezeCold), .volume(.freezeSource):
+            return true
         default: break
         }
         let touched = touched(by: change)
@@ -184,6 +185,8 @@ extension FileTree {
         case .thaw(let file), .overlay(let file, _, _), .cloneContent(_, let file): return [file]
         // The holder of a delegation would take a deleted chunk for a hole (E2).
         case .freezeCold(let file): return [file]
+        case .freezeSource(let request): return [request.source]
+        case .share(let request): return [request.target]
         case .claim(.clone(let place, _, _)?): return [place.parent]
         case .clone(let items): return Set(items.map { $0.target }).sorted()
         case .undelete, .restoreDeleted:
@@ -224,6 +227,8 @@ extension FileTree {
         case .clone(let items): return try clone(items, by: session)
         case .cloneContent(let source, let target):
             return try cloneContent(of: source, into: target, by: session)
+        case .freezeSource(let request): return try freezeSource(request)
+        case .share(let request): return try share(request)
         case .undelete, .restoreDeleted:
             guard let undeletion = change.undeletion else { throw .invalid }
             return try DeletedFiles.undelete(undeletion, by: session, &self)
@@ -290,6 +295,8 @@ extension VolumeChange {
         case .undelete, .restoreDeleted: return undeletion.flatMap { nameFault($0.place.name) }
         case .overlay(_, let index, _):
             return UInt64(index) < Limits.fileSize / UInt64(Limits.chunk) ? nil : .tooLarge
+        case .freezeSource(let request), .share(let request):
+            return request.isValid ? nil : .invalid
         case .purge(let keys): return keys.count > Limits.purgedNames ? .invalid : nil
         case .acquire(_, _, let need):
             return need.bytes > 1 << 62 || need.files > 1 << 62 ? .invalid : nil

@@ -87,12 +87,15 @@ package struct VolumeTable: Sendable {
         }
     }
     package func enclosing(_ id: VolumeID) -> [VolumeID] { chain(id).map { $0.key } }
+    /// The volumes that lie directly in one, including removed ones.
+    func children(of id: VolumeID) -> [VolumeID] {
+        index.volumes(.nested, in: UInt64(id.rawValue)...UInt64(id.rawValue))
+    }
     /// The volume and all that are nested in it, including removed ones.
     package func covered(by id: VolumeID) -> [VolumeID] {
         var (found, next) = ([id], 0)
         while next < found.count {
-            let parent = UInt64(found[next].rawValue)
-            found += index.volumes(.nested, in: parent...parent)
+            found += children(of: found[next])
             next += 1
         }
         return found
@@ -234,7 +237,7 @@ package struct VolumeTable: Sendable {
 }
 
 extension FileTree {
-    /// Whether the cell has ever had a volume. Always false for a partial tree.
+    /// Whether the cell has ever had a volume or a frozen chunk. Always false for a partial tree.
     package var hasVolumes: Bool { volumes.counters.volume != .none }
     package var lastBarrier: BarrierNumber { volumes.counters.barrier }
     /// The volume that has just passed a barrier.

@@ -86,6 +86,8 @@ extension FileTree {
             }
         case .volume(.clone(let items)): touched += items.map(\.source)
         case .volume(.cloneContent(let source, _)): touched.append(source.inode)
+        case .volume(.freezeSource(let request)), .volume(.share(let request)):
+            touched = [request.source, request.target]
         // The entries of a journal are checked one by one.
         case .journal, .create, .link, .unlink, .removeDirectory, .rename, .setAttributes,
             .truncate, .allocate, .setExtendedAttribute, .removeExtendedAttribute, .volume,

@@ -40,7 +40,7 @@ extension FileTree {
         case .create(let directory): return isManaged(directory: directory, by: key) ? nil : .stale
         case .configure(let id, _), .remove(let id), .snapshot(let id, _, _, _),
             .schedule(let id, _, _), .reapplyGoal(let id), .setStorage(let id, _),
-            .limitOwner(let id, _, _), .keepChanges(let id, _):
+            .limitOwner(let id, _, _), .keepChanges(let id, _), .scheduleNested(let id, _):
             subjects = [id]
         case .removeSnapshot(let id), .hold(let id, _, _):
             subjects = [snapshots[id]?.volume ?? .none]
@@ -68,6 +68,8 @@ extension FileTree {
             .setStorage, .purge, .limitOwner, .keepChanges:
             [.volumes, .admin]
         // A lock takes space that no client key can free.
+        case .scheduleNested(let id, _):
+            volumes[id]?.lockSeconds ?? 0 > 0 ? [.admin] : [.volumes, .admin]
         case .lockSnapshot(_, let seconds): seconds <= Limits.administratorLock ? [.admin] : []
         case .schedule(let id, _, let seconds?):
             seconds <= max(Limits.administratorLock, volumes[id]?.lockSeconds ?? 0) ? [.admin] : []
@@ -78,7 +80,7 @@ extension FileTree {
             .cancelEncoding, .moveStripe:
             []
         case .acquire, .release, .refreshed, .thaw, .overlay, .clone, .cloneContent, .undelete,
-            .restoreDeleted:
+            .restoreDeleted, .freezeSource, .share:
             preconditionFailure("not a change that manages volumes")
         }
     }

@@ -79,7 +79,7 @@ extension Change {
         switch self {
         case .create, .link, .unlink, .removeDirectory, .rename, .setAttributes, .truncate, .extend,
             .setExtendedAttribute, .removeExtendedAttribute, .journal, .publish, .remove,
-            .volume(.clone), .volume(.undelete), .volume(.restoreDeleted):
+            .volume(.clone), .volume(.share), .volume(.undelete), .volume(.restoreDeleted):
             true
         default: false
         }

@@ -35,7 +35,7 @@ extension Volume {
             ("snapshot-dir", settings.snapshotDirectory.map { String(name: $0) }),
             ("hourly", "\(kept.hourly)"), ("daily", "\(kept.daily)"), ("weekly", "\(kept.weekly)"),
             ("monthly", "\(kept.monthly)"), ("max-age", "\(schedule.maxAgeSeconds)s"),
-            ("lock", "\(lockSeconds)s"),
+            ("lock", "\(lockSeconds)s"), ("nested", schedulesNested ? "yes" : "no"),
             ("metadata", supplement.metadataLimit.map(limit)),
             ("code", storage.code.map { $0?.description ?? "none" }),
             ("cold-after", storage.coldAfterSeconds.map { "\($0)s" }),

@@ -164,6 +164,9 @@ package struct Volume: Hashable, Coded {
     package var cold = ColdBarriers()
     /// How long each scheduled or received snapshot is locked (V40). The encoding omits it too.
     package var lockSeconds: UInt32 = 0
+    /// The volumes directly in this one take its scheduled snapshots as their own (V41). The
+    /// encoding omits it too.
+    package var schedulesNested = false
 
     package init(id: VolumeID, root: InodeID, parent: VolumeID) {
         (self.id, self.root, self.parent) = (id, root, parent)

@@ -20,6 +20,11 @@ package enum VolumeChange: Hashable, Coded {
     /// Gives an empty nameless file the content of a file in a snapshot, or of a live file that
     /// has this size, truncation number and mtime, and no writable chunk (V34). -> opened or unmet
     case cloneContent(FileEnd, into: InodeID)
+    /// Freezes the chunks of a live source that `share` needs. -> opened, with the source
+    case freezeSource(ChunkShare)
+    /// Appends frozen chunks of the source to the target, up to the first one that cannot be shared
+    /// (V34). Fails with notSupported if the caller must copy. -> opened, with the target
+    case share(ChunkShare)
     /// Gives a deleted file or directory a name again. -> entry
     case undelete(DeletedKey, parent: InodeID, name: [UInt8])
     /// The same, with the permissions of a user. -> entry
@@ -55,6 +60,8 @@ package enum VolumeChange: Hashable, Coded {
     case keepSnapshot(BarrierNumber, name: String, VolumeSnapshot.Origin, identity: UInt64)
     /// Without `lockSeconds`, the schedule keeps its present lock period. -> done or refused
     case schedule(VolumeID, VolumeSchedule, lockSeconds: UInt32? = nil)
+    /// Sets `Volume.schedulesNested` (V41). -> done or refused
+    case scheduleNested(VolumeID, Bool)
     /// Locks a snapshot for at least this long from now (V40). -> done or refused
     case lockSnapshot(BarrierNumber, seconds: UInt32)
     /// Ends a lock early. -> done or refused
@@ -88,7 +95,8 @@ package enum VolumeChange: Hashable, Coded {
         switch self {
         case .clone(let items) where items.contains(where: { $0.action == .shareWithoutHidden }):
             .safeDefaults
-        case .lockSnapshot, .unlockSnapshot, .schedule(_, _, .some), .limitOwner, .keepChanges:
+        case .lockSnapshot, .unlockSnapshot, .schedule(_, _, .some), .limitOwner, .keepChanges,
+            .freezeSource, .share, .scheduleNested:
             .safeDefaults
         case .claim: .mirrorClaims
         case .keepSnapshot, .schedule, .snapshot(_, _, .weekly, _), .snapshot(_, _, .monthly, _):
@@ -110,7 +118,7 @@ package enum VolumeChange: Hashable, Coded {
     package var isManagement: Bool {
         switch self {
         case .acquire, .release, .refreshed, .thaw, .clone, .undelete, .restoreDeleted: false
-        case .claim(nil), .claim(.clone?), .overlay, .cloneContent: false
+        case .claim(nil), .claim(.clone?), .overlay, .cloneContent, .freezeSource, .share: false
         default: true
         }
     }
@@ -147,6 +155,9 @@ package enum VolumeChange: Hashable, Coded {
         case .unlockSnapshot(let snapshot): writer.put(tag: 42, snapshot)
         case .limitOwner(let id, let owner, let quota): writer.put(tag: 43, id, owner, quota)
         case .keepChanges(let volume, let retention): writer.put(tag: 44, volume, retention)
+        case .freezeSource(let request): writer.put(tag: 45, request)
+        case .share(let request): writer.put(tag: 46, request)
+        case .scheduleNested(let volume, let isOn): writer.put(tag: 47, volume, isOn)
         case .limitMetadata(let volume, let bytes): writer.put(tag: 30, volume, bytes)
         case .cloneContent(let source, let target): writer.put(tag: 31, source, target)
         case .keepSourceSettings(let volume, let bytes): writer.put(tag: 32, volume, bytes)
@@ -208,6 +219,9 @@ package enum VolumeChange: Hashable, Coded {
         case 42: self = try .unlockSnapshot(reader.get())
         case 43: self = try .limitOwner(reader.get(), reader.get(), reader.get())
         case 44: self = try .keepChanges(reader.get(), reader.get())
+        case 45: self = try .freezeSource(reader.get())
+        case 46: self = try .share(reader.get())
+        case 47: self = try .scheduleNested(reader.get(), reader.get())
         case let tag: throw .invalid(field: "volume change", value: UInt64(tag))
         }
     }

@@ -108,6 +108,20 @@ extension Volume: Supplemented {
         }
     }
 
+    /// The parts of the schedule that log format 6 added.
+    package struct ScheduleOptions: Hashable, Listed {
+        var lockSeconds: UInt32 = 0
+        var isNested = false
+
+        package static let none = ScheduleOptions()
+        package static let fields = Fields(
+            Self.init(lockSeconds:isNested:), Field(\.lockSeconds), Field(\.isNested))
+    }
+    package var scheduleOptions: ScheduleOptions {
+        get { ScheduleOptions(lockSeconds: lockSeconds, isNested: schedulesNested) }
+        set { (lockSeconds, schedulesNested) = (newValue.lockSeconds, newValue.isNested) }
+    }
+
     /// Whether the schedule, with its locks, leaves room for the next snapshot.
     package var isScheduleWithinLimit: Bool {
         schedule.mostSnapshots(lockedFor: lockSeconds) < Limits.snapshots

@@ -202,7 +202,7 @@ package enum VolumeReply: Hashable, Coded {
             report.supplement = StorageReport.Supplement()
             return .storage(report)
         case .volumeDetails(var volumes, let next, let isEnabled, let conflict):
-            for index in volumes.indices { volumes[index].volume.lockSeconds = 0 }
+            for index in volumes.indices { volumes[index].volume.scheduleOptions = .none }
             return .volumeDetails(volumes, next: next, isEnabled: isEnabled, conflict: conflict)
         case .snapshotDetails(var snapshots):
             for index in snapshots.indices { snapshots[index].lockedUntil = nil }
@@ -239,11 +239,11 @@ package enum VolumeReply: Hashable, Coded {
         case .overlay(let file, let layout, let chain): writer.put(tag: 18, file, layout, chain)
         case .listings(let listings, let sets): writer.put(tag: 32, listings, sets)
         case .volumeDetails(let volumes, let next, let isEnabled, let conflict):
-            let locks = volumes.map(\.volume.lockSeconds)
-            let hasLocks = locks.contains { $0 > 0 }
+            let options = volumes.map(\.volume.scheduleOptions)
+            let hasOptions = options.contains { $0 != .none }
             let page = volumes.map { WithSupplement($0) }
-            writer.put(tag: hasLocks ? 47 : 24, page, next, isEnabled, conflict)
-            if hasLocks { for seconds in locks { writer.put(seconds) } }
+            writer.put(tag: hasOptions ? 47 : 24, page, next, isEnabled, conflict)
+            if hasOptions { for own in options { writer.put(own) } }
         case .snapshotDetails(let snapshots):
             let hasLocks = snapshots.contains { $0.lockedUntil != nil }
             writer.put(tag: hasLocks ? 48 : 25, snapshots.map { WithSupplement($0) })
@@ -271,7 +271,7 @@ package enum VolumeReply: Hashable, Coded {
             let (next, isEnabled): (VolumeID?, Bool) = try (reader.get(), reader.get())
             let conflict: [UInt8]? = try reader.get()
             for index in volumes.indices where tag == 47 {
-                volumes[index].volume.lockSeconds = try reader.get()
+                volumes[index].volume.scheduleOptions = try reader.get()
             }
             self = .volumeDetails(volumes, next: next, isEnabled: isEnabled, conflict: conflict)
         case let tag where tag == 25 || tag == 48:

@@ -28,8 +28,11 @@ private let operations: Table = [
 ]
 private let volumeChanges: Table = [
     (everyone, "acquire release refreshed thaw overlay clone cloneContent undelete restoreDeleted"),
-    (takers, "snapshot hold"),
-    (managers, "create configure remove removeSnapshot purge reapplyGoal limitOwner"),
+    (everyone, "freezeSource share"), (takers, "snapshot hold"),
+    (
+        managers,
+        "create configure remove removeSnapshot purge reapplyGoal limitOwner scheduleNested"
+    ),
     ([.admin], "mirror keepSnapshot limitMetadata keepSourceSettings"),
     (
         [],

@@ -24,6 +24,7 @@ struct Leader: Sendable {
     var blockers = BlockingClients()
     var silent = SilentSessions()
     var permits: PermitIssuer
+    var sources = LiveSources()
     @Indirect var keys = KeyWatch()
     private var fences = FenceWatch()
     var volumes = VolumeScheduler()
@@ -137,7 +138,7 @@ struct Leader: Sendable {
     }
 
     private func awaitsReceipts(_ context: MasterContext) -> Bool {
-        permits.ledger.awaitsReceipts || FenceWatch.isWaiting(context)
+        permits.ledger.awaitsReceipts || sources.awaitsReceipts || FenceWatch.isWaiting(context)
     }
 
     // MARK: The phases of a turn, in order
@@ -160,6 +161,7 @@ struct Leader: Sendable {
             upgrade(local, &context)
             fences.advance(supervisor.cluster, &context)
             permits.ledger.applyReceipts(&supervisor.cluster, context)
+            sources.applyReceipts(&supervisor.cluster, context)
         case .plan:
             sessions.proposeTick(&context)
             accounts.dropIdleAudit(now: context.now)
@@ -187,9 +189,10 @@ struct Leader: Sendable {
         if requests.hasParked {
             let releases =
                 sharing.releases(context) &+ volumes.releases(context) &+ permits.ledger.releases
+                &+ sources.releases
             let resumed = requests.unpark(releases: releases, now: context.now) {
                 sharing.blocks($0, context) || volumes.blocks($0, context)
-                    || permits.ledger.blocks($0, context)
+                    || permits.ledger.blocks($0, context) || sources.blocks($0)
             }
             for request in resumed { admit(request, local, &context) }
         }

@@ -113,6 +113,12 @@ extension Leader {
         {
             return .park(conflict)
         }
+        if case .volume = queued.change,
+            let hold = sources.check(
+                queued, &sharing, &permits.ledger, &supervisor.cluster, context)
+        {
+            return hold
+        }
         if case .allocate(let file, _, _) = queued.change, context.metadata.tree.hasVolumes,
             supervisor.cluster.refusesChunks(of: context.metadata.tree.setClass(of: file)),
             !queued.isSettled(context)
@@ -221,10 +227,11 @@ extension Leader {
         if context.metadata.tree.hasVolumes {
             permits.ledger.didApply(action, &supervisor.cluster, context)
             if case .cloned(let files) = outcome { losses.noteClones(files) }
-            if case .client(_, _, _, .volume(.cloneContent)) = action,
-                case .opened(let file, _) = outcome
-            {
+            switch (action, outcome) {
+            case (.client(_, _, _, .volume(.cloneContent)), .opened(let file, _)),
+                (.client(_, _, _, .volume(.share)), .opened(let file, _)):
                 losses.noteClones([file.inode])
+            default: break
             }
         }
         guard let origin else { return }

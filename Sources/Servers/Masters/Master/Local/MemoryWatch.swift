@@ -60,7 +60,7 @@ extension Change {
         switch self {
         case .create, .link, .allocate, .setExtendedAttribute, .reserve, .volume(.snapshot),
             .volume(.clone), .volume(.create), .volume(.overlay), .volume(.cloneContent),
-            .publish, .volume(.freezeCold):
+            .publish, .volume(.freezeCold), .volume(.freezeSource), .volume(.share):
             true
         default: false
         }

@@ -27,6 +27,8 @@ enum Conflict: Hashable, Sendable, CustomStringConvertible {
     case orphans
     /// Chunk servers may still accept the write permits from before this snapshot (V10).
     case permits(before: BarrierNumber)
+    /// Chunk servers may still accept writes to the frozen chunks of this file (V34).
+    case source(InodeID)
 
     var description: String {
         switch self {
@@ -37,6 +39,7 @@ enum Conflict: Hashable, Sendable, CustomStringConvertible {
         case .writers(let inode, _): "the clients that have buffered writes to inode \(inode)"
         case .orphans: "the clients that still hold removed files of a full volume"
         case .permits: "the chunk servers to refuse write permits from before a snapshot"
+        case .source(let file): "the chunk servers to refuse earlier writes to inode \(file)"
         case .barrier: "the writers of a volume to flush and pause"
         case .pause(let volume): "a snapshot or a new setting of volume \(volume)"
         case .allowances(let volume): "the clients that have reserved the quota of volume \(volume)"
@@ -46,7 +49,7 @@ enum Conflict: Hashable, Sendable, CustomStringConvertible {
     fileprivate var end: Instant {
         switch self {
         case .leases(_, let until), .kernelLease(let until): until
-        case .delegation, .writers, .barrier, .pause, .allowances, .orphans, .permits:
+        case .delegation, .writers, .barrier, .pause, .allowances, .orphans, .permits, .source:
             Instant(nanoseconds: .max)
         }
     }

@@ -203,6 +203,11 @@ extension MasterState {
         case .volume(.clone(let items)) where items.contains(where: { isClosed($0.source) }):
             return nil
         case .volume(.cloneContent(let source, _)) where isClosed(source.inode): return nil
+        case .volume(.freezeSource(let request)), .volume(.share(let request)):
+            let isDenied =
+                isClosed(request.source)
+                || [request.source, request.target].contains(where: isOutside)
+            return isDenied ? nil : change
         case .extend(let files, let numbers):
             return .extend(
                 files.masking { tree.reaches($0, with: key, by: session) }, numbers: numbers)

@@ -29,6 +29,9 @@ struct PermitLedger: Sendable {
     private static let pruneInterval = Interval.seconds(60)
 
     private var grants: [VolumeID: Grants] = [:]
+    @Indirect private var files = PermitHolders()
+    /// The time through which a clone has voided the permits of each session.
+    private var voided: [SessionID: Timestamp] = [:]
     private var waits: [BarrierNumber: Wait] = [:]
     /// Nil until the cell has a volume.
     private var horizon: Timestamp?
@@ -54,6 +57,33 @@ struct PermitLedger: Sendable {
         let (volume, time) = (context.metadata.tree.volume(of: file), start(context))
         grants[volume, default: Grants()].sessions[holder.session] = time
         grants[volume]?.sets[holder.set] = time
+        files.record(.init(session: holder.session, key: holder.key, start: time), of: file)
+    }
+
+    /// Whether any key but this one may have a write permit for one of the chunks.
+    func hasPermit(for chunks: [LayoutChunk], beside key: UInt64) -> Bool {
+        awaitsHorizon || files.holders(of: chunks).contains { $0.key != key }
+    }
+
+    /// Voids the write permits for chunks. Returns the time that their sets must confirm, if any.
+    mutating func voidPermits(
+        for chunks: [LayoutChunk], _ cluster: inout LiveCluster, _ context: MasterContext
+    ) -> Timestamp? {
+        let all = files.holders(of: chunks)
+        let fresh = all.filter { [voided] in $0.start > voided[$0.session] ?? .zero }
+        void(Set(fresh.map(\.session)), &cluster, context)
+        for holder in fresh { voided[holder.session] = lastVoid }
+        let times = all.compactMap { [voided] in voided[$0.session] }
+        return (times + (awaitsHorizon ? [horizon ?? .zero] : [])).max()
+    }
+
+    /// Each notice to the chunk servers needs a later time than the one before.
+    private mutating func void(
+        _ sessions: Set<SessionID>, _ cluster: inout LiveCluster, _ context: MasterContext
+    ) {
+        guard !sessions.isEmpty else { return }
+        lastVoid = start(context)
+        cluster.voidPermits(of: sessions.sorted(), through: lastVoid)
     }
 
     // MARK: Barriers
@@ -90,10 +120,7 @@ struct PermitLedger: Sendable {
             sets.formUnion(granted.sets.keys)
             grants[volume]?.sessions = [:]
         }
-        if !sessions.isEmpty {
-            lastVoid = context.metadata.time
-            cluster.voidPermits(of: sessions.sorted(), through: lastVoid)
-        }
+        void(sessions, &cluster, context)
         guard !sets.isEmpty else { return }
         let wait = Wait(time: lastVoid, volumes: volumes, sets: sets.sorted())
         for set in wait.sets { cluster.requestReceipt(of: set, for: wait.time, context) }
@@ -153,6 +180,8 @@ struct PermitLedger: Sendable {
     private mutating func prune(_ context: MasterContext) {
         nextPrune = context.now + Self.pruneInterval
         let oldest = context.logTime + Footprints.memory * -1
+        files.forget(through: oldest)
+        voided = voided.filter { $0.value > oldest }
         grants = grants.compactMapValues { old -> Grants? in
             let sets = old.sets.filter { $0.value > oldest }
             if sets.isEmpty { return nil }
@@ -171,17 +200,13 @@ struct PermitLedger: Sendable {
             .map { Conflict.permits(before: $0) }.first { blocks($0, context) }
     }
 
-    /// The same for the sources of a clone. A thaw may have frozen the chunks of a live source.
+    /// The same for the sources of a clone. `LiveSources` deals with those outside snapshots.
     func conflict(cloning change: Change, _ context: MasterContext) -> Conflict? {
         switch change {
         case .volume(.clone(let items)): return conflict(reading: items.map(\.source), context)
-        case .volume(.cloneContent(let source, _)) where source.inode.isHistorical:
-            return conflict(reading: [source.inode], context)
         case .volume(.cloneContent(let source, _)):
-            let tree = context.metadata.tree
-            let conflict = Conflict.permits(
-                before: tree.volumes.barrier(of: tree.volume(of: source.inode)))
-            return blocks(conflict, context) ? conflict : nil
+            return conflict(reading: [source.inode], context)
+        case .volume(.share(let request)): return conflict(reading: [request.source], context)
         default: return nil
         }
     }

@@ -230,7 +230,7 @@ struct Sharing: Sendable {
 
     /// Whether another session may have the file open for writing. A client that died with the
     /// previous leader never registers its files, so it counts until its session has expired.
-    private func mayHaveWriter(
+    func mayHaveWriter(
         of file: InodeID, beside session: SessionID, _ context: MasterContext
     )
         -> Bool
@@ -301,6 +301,9 @@ struct Sharing: Sendable {
         }
         if case .reallocate(let place, _) = queued.change, !queued.isSettled(context) {
             return awaitWriters(of: place.chunk.inode, by: session, timeout: Limits.shareTerm, now)
+        }
+        if case .volume(.share(let request)) = queued.change, !queued.isSettled(context) {
+            return awaitWriters(of: request.target, by: session, timeout: Limits.shareTerm, now)
         }
         guard case .truncate(let file, let size) = queued.change, !queued.isSettled(context) else {
             return nil

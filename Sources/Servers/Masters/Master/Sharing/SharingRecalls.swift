@@ -110,7 +110,7 @@ extension Sharing {
         case .leases(let directory, _): leases.isRecalling(directory, now: context.now)
         case .kernelLease: true
         case .writers(let file, let session): writers.isWaiting(session, for: file)
-        case .barrier, .pause, .permits, .allowances, .orphans: false
+        case .barrier, .pause, .permits, .source, .allowances, .orphans: false
         }
     }
 

@@ -156,7 +156,7 @@ struct VolumeScheduler: Sendable {
         case .acquire(let volume, _, _) where barriers.withholds(volume, context.metadata.tree):
             barriers.notify([session])
         case .snapshot, .configure, .reapplyGoal, .mirror, .create, .schedule, .limitMetadata,
-            .setStorage, .limitOwner:
+            .setStorage, .limitOwner, .scheduleNested:
             barriers.finish(.request(session, number))
             schedules.expedite(after: change)
         default: break
@@ -173,7 +173,9 @@ struct VolumeScheduler: Sendable {
         switch conflict {
         case .barrier(let session, let number): barriers.delays(.request(session, number))
         case .pause(let volume): barriers.withholds(volume, context.metadata.tree)
-        case .permits, .allowances, .orphans, .delegation, .leases, .kernelLease, .writers: false
+        case .permits, .source, .allowances, .orphans, .delegation, .leases, .kernelLease,
+            .writers:
+            false
         }
     }
 

@@ -34,7 +34,7 @@ package struct ScheduleTimer: Sendable {
     package mutating func expedite(after change: VolumeChange) {
         switch change {
         case .configure(let volume, _), .schedule(let volume, _, _), .mirror(let volume, nil),
-            .limitMetadata(let volume, _):
+            .limitMetadata(let volume, _), .scheduleNested(let volume, _):
             (nextCheck, hasNews) = (.zero, true)
             if !round.isEmpty { round = round.filter { $0 != volume } + [volume] }
         default: break
