@@ -173,7 +173,7 @@ package struct Admin: SetSource, Sendable {
     /// Whether the upgrade of the cell is complete.
     package func isUpgraded() throws(MartletError) -> Bool {
         try request("the cell's format") { () throws(FileError) in
-            try fileSystem.masters.isUpgraded(Deadline(fileSystem.timeout, cancellation))
+            try fileSystem.isUpgraded(cancellation)
         }
     }
 

@@ -38,7 +38,7 @@ package final class ToolProgress: Sendable {
 }
 
 /// Runs `body`, and prefixes the message of its error with `what`.
-func describing<Value>(_ what: @autoclosure () -> String, _ body: () throws -> Value)
+package func describing<Value>(_ what: @autoclosure () -> String, _ body: () throws -> Value)
     throws(MartletError) -> Value
 {
     do {

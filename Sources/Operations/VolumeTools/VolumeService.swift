@@ -46,9 +46,7 @@ package struct VolumeService: Sendable {
         try attempt(what) { () throws(FileError) in try fileSystem.ask(query, cancellation) }
     }
 
-    func isUpgraded() throws(FileError) -> Bool {
-        try fileSystem.masters.isUpgraded(Deadline(fileSystem.timeout, cancellation))
-    }
+    package func isUpgraded() throws(FileError) -> Bool { try fileSystem.isUpgraded(cancellation) }
 
     private func listing(_ query: VolumeQuery) throws(MartletError) -> (Listing, next: VolumeID?) {
         guard
@@ -108,6 +106,26 @@ package struct VolumeService: Sendable {
         }
     }
 
+    /// Nil if the path does not exist, or is closed to the key.
+    package func find(_ path: RemotePath, followLast: Bool = false) throws(MartletError)
+        -> Attributes?
+    {
+        do throws(MartletError) {
+            return try resolve(path, followLast: followLast)
+        } catch {
+            guard [.notFound, .notDirectory, .permissionDenied].contains(error.code) else {
+                throw error
+            }
+            return nil
+        }
+    }
+
+    /// A volume and those that enclose it, innermost first, as far as the key sees them.
+    package func chain(of id: VolumeID) throws(MartletError) -> [VolumeStatus] {
+        guard let own = try status(of: id) else { return [] }
+        return try [own] + chain(of: own.volume.parent)
+    }
+
     /// The volume whose directory is `path`.
     package func volume(at path: RemotePath) throws(MartletError) -> VolumeStatus {
         if fileSystem.ownKey?.reachesFiles == false,
@@ -137,18 +155,43 @@ package struct VolumeService: Sendable {
         try allSnapshots(of: volume).filter { $0.kind != .temporary }
     }
 
-    package func snapshot(_ name: String, of volume: VolumeStatus) throws(MartletError)
-        -> VolumeSnapshot
-    {
-        let all = try snapshots(of: volume)
-        if let found = all.first(where: { $0.name == name }) { return found }
+    /// A snapshot of the volume, or else of the first of the `enclosing` ones that has this name.
+    package func snapshot(
+        _ name: String, of volume: VolumeStatus, or enclosing: [VolumeStatus] = []
+    ) throws(MartletError) -> VolumeSnapshot {
+        var all: [VolumeSnapshot] = []
+        for status in [volume] + enclosing {
+            all += try snapshots(of: status)
+            if let found = all.first(where: { $0.name == name }) { return found }
+        }
         throw MartletError(
             .notFound,
             "\(volume.path.name) has no snapshot '\(name)' (martlet snapshot list)."
                 + NearestName.hint(for: name, of: all.map(\.name)))
     }
 
+    /// Whether a live inode was in the snapshot.
+    package func snapshot(_ snapshot: VolumeSnapshot, has inode: InodeID) throws(MartletError)
+        -> Bool
+    {
+        let what = "snapshot '\(snapshot.name)'"
+        guard case .images(let images) = try ask(.images(snapshot.id, [inode]), what) else {
+            throw MartletError(file: .io, what)
+        }
+        return images.contains { $0 != nil }
+    }
+
     // MARK: Changes
+
+    /// Changes the present settings of a volume.
+    package func configure(_ volume: VolumeStatus, _ change: (inout VolumeSettings) -> Void)
+        throws(MartletError)
+    {
+        let old = (try status(of: volume.volume.id) ?? volume).volume.settings
+        var new = old
+        change(&new)
+        if new != old { try perform(.configure(volume.volume.id, new), volume.path.name) }
+    }
 
     /// A refusal is an error that gives the reason. A barrier that times out is repeated (V2).
     package func perform(_ change: VolumeChange, _ what: String) throws(MartletError) {

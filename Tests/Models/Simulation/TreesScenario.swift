@@ -5,6 +5,7 @@
 //  budget    a diff and a stream are the same under every budget
 //  diff      a diff is sorted, and lists exactly the names that came and went
 //  copy      a received, cloned or restored tree equals its source (V13)
+//  part      the restore of a directory or a file changes nothing outside it
 
 import Base
 import Client
@@ -69,7 +70,47 @@ final class TreesScenario: StoryScenario, Scenario, @unchecked Sendable {
             _ = try TreeRestore(source, service, ToolProgress()).restore(state.snapshot)
             try expectCopy(of: state, below: root, "the restored volume")
         }
+        for _ in 0..<3 { try restorePart(of: root, to: states[admin.random.below(4)]) }
         try sendCutFile(of: source, to: mirror, after: states[3])
+    }
+
+    /// Restores a name that the state has in a directory that still exists.
+    private func restorePart(of root: InodeID, to state: State) throws {
+        for _ in 0..<8 { try change(below: root) }
+        let live = try names(below: root)
+        var paths = Dictionary(live.map { ($0.attributes.inode, $0.path) }) { $1 }
+        paths[root] = "/file-0"
+        guard
+            let old = state.names.filter({ paths[$0.place.parent] != nil })
+                .randomElement(using: &admin.random)
+        else { return }
+        let (path, name) = (
+            "\(paths[old.place.parent] ?? "")/\(old.place.name.text)", state.snapshot.name
+        )
+        let present = live.first { $0.path == path }?.attributes
+        // A directory is restored to its own old state, wherever it was then.
+        let same = state.names.first {
+            present?.kind == .directory && $0.attributes.inode == present?.inode
+        }
+        let wanted = (same ?? old).attributes
+        guard present?.kind != .directory || wanted.kind == .directory else { return }
+        func isInside(_ name: Name) -> Bool { (name.path + "/").hasPrefix(path + "/") }
+        let others = try content(of: live.filter { !isInside($0) }, datesDirectories: false)
+        _ = try TreeRestore.restore(
+            TreePart(RemotePath(path), in: name, service), service, ToolProgress())
+        let after = try names(below: root)
+        expect(
+            try content(of: after.filter { !isInside($0) }, datesDirectories: false) == others,
+            "part", "the restore of \(path) has changed other paths")
+        let top = Name(
+            path: path, place: old.place,
+            attributes: try files.attributes(wanted.inode.inSnapshot(state.snapshot.id)))
+        let below =
+            wanted.kind == .directory ? try names(below: top.attributes.inode, at: path) : []
+        let wrong = Set(try content(of: after.filter(isInside)))
+            .symmetricDifference(try content(of: [top] + below)).sorted()
+        expect(wrong.isEmpty, "copy", "\(path) differs from \(name): \(wrong)")
+        reached.insert("part-" + (present.map { "\($0.kind)" } ?? "missing"))
     }
 
     /// A file is cut within its second block and extended again. That block keeps its layer and the
@@ -117,13 +158,18 @@ final class TreesScenario: StoryScenario, Scenario, @unchecked Sendable {
         }
     }
 
-    /// A line for each name, with everything that a copy must preserve.
     private func content(below root: InodeID) throws -> [String] {
-        let all = try names(below: root).sorted { $0.path < $1.path }
+        try content(of: names(below: root))
+    }
+
+    /// A line for each name, with everything that a copy must preserve.
+    private func content(of names: [Name], datesDirectories: Bool = true) throws -> [String] {
+        let all = names.sorted { $0.path < $1.path }
         return try all.map { name in
             let found = name.attributes
             let links = all.filter { $0.attributes.inode == found.inode }.map(\.path)
-            let line = "\(name.path) \(found.kind) \(found.mode) \(found.modified) \(links)"
+            let time = found.kind != .directory || datesDirectories ? found.modified : .zero
+            let line = "\(name.path) \(found.kind) \(found.mode) \(time) \(links)"
             guard found.kind == .file else { return line }
             let file = try files.open(found.inode, options: OpenOptions(read: true)).0
             defer { files.release(file) }

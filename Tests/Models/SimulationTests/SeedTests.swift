@@ -262,7 +262,8 @@ private func expectNoFailure(
     func trees() async throws {
         try await expectNoFailure(
             "trees", from: 0, count: 64, batch: 4,
-            probes: ["added", "modified", "removed", "renamed", "repeated"])
+            probes: ["added", "modified", "removed", "renamed", "repeated"],
+            rare: ["part-directory", "part-file", "part-missing"])
     }
 
     @Test("The kernel keeps the pages of an unchanged file, and never stale ones (K11)")
@@ -368,6 +369,13 @@ private func expectNoFailure(
             "publications", from: 0, count: 400, batch: 10,
             probes: ["refused", "election", "mounts", "clones", "staged", "quota", "fence"],
             rare: ["cloned", "snapshot", "gateway-died"])
+    }
+
+    @Test("A copy shares the chunks of a closed file, and never changes with its source (V34)")
+    func copies() async throws {
+        try await expectNoFailure(
+            "copies", from: 0, count: 400, batch: 8, probes: ["shared", "copied"],
+            rare: ["forged"])
     }
 
     @Test("Two S3 gateways and a mount keep objects, listings and uploads right (G7 to G13)")

@@ -163,6 +163,41 @@ extension Cell {
         }
     }
 
+    @Test("One home is moved from, restored and destroyed by itself")
+    func oneHome() throws {
+        try Cell.with(small) { cell in
+            try cell.shell(
+                """
+                m volume create /home; m volume create /home/bob
+                m volume create /home/ann --size 5M
+                mkdir mnt/home/ann/d; head -c 4600k /dev/urandom > want; cp want mnt/home/ann/d/f
+                m snapshot create /home monday; echo new > mnt/home/bob/work
+                dd if=/dev/zero of=mnt/home/ann/d/f bs=1k count=9 conv=notrunc status=none
+                mv mnt/home/ann/d/f mnt/home/ann/d/f.locked; m snapshot restore /home/ann monday
+                cmp want mnt/home/ann/d/f; test "$(ls mnt/home/ann/d mnt/home/bob | xargs)" \\
+                    = 'mnt/home/ann/d: f mnt/home/bob: work'
+                mv mnt/home/ann/d mnt/home/bob/; m snapshot restore /home/ann/d monday
+                cmp want mnt/home/ann/d/f
+                """)
+            let status = try cell.martlet("status", "--json").output
+            let stored = try #require(status.firstMatch(of: /"content_stored": (\d+)/)?.1)
+            #expect(Int(stored) ?? .max < 6 << 20, "the move or a restore has copied data")
+            try cell.expect("cp mnt/home/bob/d/f mnt/home/ann/second", 1, "quota")
+            try cell.expect("m snapshot restore /home/bob/work monday", 8, "did not exist")
+            try cell.expect("m snapshot restore /home/ann/x/y monday", 8, "restore it instead")
+            try cell.shell(
+                "m snapshot schedule /home --daily 2 --nested; m snapshot create /home/bob s")
+            try cell.shell("m snapshot lock /home/bob s --for 1h")
+            try cell.expect("m volume destroy /home --yes", 9, "--recursive")
+            try cell.expect("m volume destroy /home --recursive --yes", 9, "1 locked snapshot")
+            try cell.expect("m volume destroy /home/ann", 9, "--yes")
+            let output = try cell.shell("m volume destroy /home/ann --yes; ls mnt/home")
+            #expect(output.contains("1 snapshot of /home (monday)") && output.hasSuffix("\nbob\n"))
+            try cell.shell(
+                "cmp want mnt/home/bob/d/f; test $(m deleted list /home | grep -c ann) = 0")
+        }
+    }
+
     @Test("A second cell that is fed by streams equals the first")
     func streams() throws {
         try Cell.with(small) { cell in

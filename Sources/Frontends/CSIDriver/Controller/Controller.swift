@@ -163,7 +163,7 @@ package final class Controller: Sendable {
             }
             // An operator may have removed the quota.
             guard size < capacity.required else { return size == .max ? capacity.required : size }
-            try store.configure(status) { $0.quota.bytes = capacity.required }
+            try store.service.configure(status) { $0.quota.bytes = capacity.required }
             log.info("expanded the volume \(id) from \(size) to \(capacity.required) bytes")
             return capacity.required
         }

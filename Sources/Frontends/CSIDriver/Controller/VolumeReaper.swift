@@ -89,21 +89,16 @@ struct VolumeReaper: Sendable {
         if let status = try store.status(of: directory) {
             guard status.volume.state == .active else { return false }
             // A schedule would keep the volume for ever.
-            if status.volume.schedule != VolumeSchedule() {
-                try service.perform(.schedule(status.volume.id, VolumeSchedule()), name.name)
-            }
+            try service.stopSchedule(of: status)
+            try service.discardFiles(of: status, progress)
+        } else {
+            try service.empty(directory.inode, progress)
         }
-        // The masters now purge the deleted files, and keep no further ones.
-        if let status = try store.status(of: directory) {
-            try store.configure(status) { $0.keepDeletedSeconds = 0 }
-        }
-        try service.empty(directory.inode, progress)
         if let status = try store.status(of: directory) {
             if status.deleted.files > 0 { return false }
             // The removal of a snapshot, or else the next sweep, schedules the volume again.
             if status.snapshots > 0 { return true }
-            try store.configure(status) { $0.goal = nil }
-            try store.setStorage(StorageOptions(), of: status)
+            try service.resetStorage(of: status)
             try store.finish(VolumeConversion(removing: directory.path, service), directory)
         }
         try store.fileSystem.removeDirectory(store.deleted.inode, name)

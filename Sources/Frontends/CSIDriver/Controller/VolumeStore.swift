@@ -139,7 +139,7 @@ struct VolumeStore {
             try finish(VolumeConversion(creating: directory.path, service, as: .process), directory)
         }
         let status = try service.volume(at: directory.path)
-        try configure(status) { $0 = settings }
+        try service.configure(status) { $0 = settings }
         if storage != StorageOptions() { try setStorage(storage, of: status) }
     }
 
@@ -152,13 +152,6 @@ struct VolumeStore {
         try report.check(options, replacing: old, in: outer, goal: goal)?
             .check(key: service.fileSystem.ownKey)
         try service.perform(.setStorage(id, options), status.path.name)
-    }
-
-    func configure(_ status: VolumeStatus, _ change: (inout VolumeSettings) -> Void) throws {
-        var settings = status.volume.settings
-        change(&settings)
-        guard settings != status.volume.settings else { return }
-        try service.perform(.configure(status.volume.id, settings), status.path.name)
     }
 
     /// Waits for the end of a conversion, or throws ABORTED.

@@ -101,7 +101,7 @@ extension CellEvent {
             keySentence
         case .volumeCreated: "volume \(show(name)) was created"
         case .volumeChanged: "the settings of volume \(show(name)) were changed"
-        case .volumeRemoved: "volume \(show(name)) became an ordinary directory"
+        case .volumeRemoved: "volume \(show(name)) was removed"
         case .volumePromoted: "volume \(show(name)) was promoted and is writable"
         case .deletedPurgedEarly:
             "deleted files of volume \(show(name)) were purged early to free space or memory"

@@ -12,8 +12,10 @@ package struct TaskProgress {
     package let left: Int?
 
     package var isDone: Bool { done >= total }
+    /// Nil for an operation that has nothing to count.
+    package var count: String? { unit.isEmpty ? nil : "\(done) of \(total) \(unit)" }
     package var text: String {
-        "\(done) of \(total) \(unit)" + (blocker.map { "; waiting for \($0)" } ?? "")
+        ([count, blocker.map { "waiting for \($0)" }].compactMap(\.self)).joined(separator: "; ")
     }
 
     /// The seconds needed to copy `bytes`; nil while nothing is being copied.

@@ -81,6 +81,7 @@ extension VolumeStatus {
         if volume.lockSeconds > 0 {
             schedule.append("locked for \(Amounts.duration(UInt64(volume.lockSeconds)))")
         }
+        if volume.schedulesNested { schedule.append("for nested volumes") }
         return [
             Amounts.human(used.bytes) + (quota.bytes.map { " of \(Amounts.human($0))" } ?? ""),
             "\(used.files)" + (quota.files.map { " of \($0)" } ?? ""),
@@ -148,6 +149,7 @@ extension VolumeStatus {
                 "own_code": storage?.options.code.map { $0?.description ?? "none" },
                 "cold_after_seconds": options.coldAfter, "media": Medium.text(options.medium),
                 "cold_media": Medium.text(options.coldMedium), "lock_seconds": volume.lockSeconds,
+                "nested_schedule": volume.schedulesNested,
             ])
     }
 }

@@ -1,8 +1,8 @@
 // The obstacles that nested volumes put in the way of a restore or a stream.
 
 import Base
-import MartletKit
-import Wire
+package import MartletKit
+package import Wire
 
 struct RestoreCheck {
     private let difference: TreeDifference
@@ -101,7 +101,7 @@ struct RestoreCheck {
 }
 
 extension VolumeStatus {
-    func checkWritable() throws(MartletError) {
+    package func checkWritable() throws(MartletError) {
         guard volume.mirror != nil else { return }
         throw MartletError(
             .denied, "\(path.name) receives snapshots and is read-only (martlet volume promote)")

@@ -1,4 +1,4 @@
-// Returns a volume to the state of a snapshot by renames and clones, without copying data.
+// Returns a volume or a part of it to the state of a snapshot, by renames and clones.
 //
 // Every obstacle is checked before the first change, and a claim keeps new ones away (V20).
 // The work is not atomic. A repetition starts from a new snapshot of whatever is there, so it also
@@ -18,9 +18,20 @@ package struct TreeRestore {
     private let service: VolumeService
     private let volume: VolumeStatus
     private let progress: ToolProgress
+    /// Nil for the whole volume.
+    private var part: TreePart?
 
     package init(_ volume: VolumeStatus, _ service: VolumeService, _ progress: ToolProgress) {
         (self.volume, self.service, self.progress) = (volume, service, progress)
+    }
+
+    /// Returns the snapshot of the part's volume that keeps the previous state.
+    package static func restore(
+        _ part: TreePart, _ service: VolumeService, _ progress: ToolProgress
+    ) throws(MartletError) -> VolumeSnapshot {
+        var restore = TreeRestore(part.volume, service, progress)
+        restore.part = part.isWholeVolume ? nil : part
+        return try restore.restore(part.snapshot)
     }
 
     /// The snapshots that earlier attempts to restore `target` may have saved, oldest first.
@@ -72,14 +83,24 @@ package struct TreeRestore {
         do {
             let (id, volumes) = (volume.volume.id, Dictionary(try service.list()))
             for enclosing in volumes.chain(id) { try enclosing.checkWritable() }
-            var plan = try plan(from: present.id, to: target.id)
+            let partial = try part?.compare(with: present.id, service, progress)
+            var plan =
+                try partial.map { Plan($0.difference, from: present.id, to: target.id) }
+                ?? plan(from: present.id, to: target.id)
             plan.roots = volumes.mapValues(\.volume.root)
+            if let part { plan.roots[id] = part.directory }
             let check = try RestoreCheck(plan.difference, in: id, volumes)
             try check.checkBoundaries()
             try check.checkVolumes(measure: measure)
             try check.ownerNeeds().check(service)
-            try claim.reserve(atMost: target.usage, in: volumes[id] ?? volume, reading: target.id) {
-                try measure(volume.volume.root)
+            // The rest of the volume stays as it is.
+            let base = partial == nil ? target : present
+            let (added, removed) = (partial?.added ?? .zero, partial?.removed ?? .zero)
+            try claim.reserve(
+                atMost: base.usage + added - removed, in: volumes[id] ?? volume, reading: target.id
+            ) {
+                let root = volume.volume.root.inSnapshot(base.id)
+                return try service.usage(ofTree: root, progress) + added - removed
             }
             try progress.check()
             let name = try service.safetyName(before: "restore", in: volume)
@@ -106,9 +127,14 @@ package struct TreeRestore {
 
     private struct Plan {
         var difference: TreeDifference
-        var target: BarrierNumber?
-        var stagingName: [UInt8]
+        let present: BarrierNumber
+        let target: BarrierNumber?
+        /// Where each volume gets its staging directory.
         var roots: [VolumeID: InodeID] = [:]
+
+        init(_ difference: TreeDifference, from present: BarrierNumber, to target: BarrierNumber?) {
+            (self.difference, self.present, self.target) = (difference, present, target)
+        }
     }
 
     private func plan(from present: BarrierNumber, to target: BarrierNumber?) throws -> Plan {
@@ -116,9 +142,7 @@ package struct TreeRestore {
         let found = try DifferenceReader(
             service: service, root: volume.volume.root, pair: pair, progress: progress
         ).difference()
-        return Plan(
-            difference: try target == nil ? found.emptying() : found, target: target,
-            stagingName: Array(".martlet-restore-\(present)".utf8))
+        return Plan(try target == nil ? found.emptying() : found, from: present, to: target)
     }
 
     /// Gives the image of a directory the present rules of its bucket. Returns nil if it has those.
@@ -139,8 +163,12 @@ package struct TreeRestore {
 
     private func apply(_ plan: Plan, keepsBucketRules: Bool) throws {
         let editor = TreeEditor(plan.difference, service, progress)
+        if case .name(let place, _)? = part?.place {
+            let parent = TreeEditor.Object(inode: place.parent, volume: volume.volume.id)
+            try editor.adopt(parent, as: TreePart.distinct(place.parent, in: plan.present))
+        }
         let roots = try editor.run(
-            stagingAs: plan.stagingName, in: plan.roots,
+            stagingAs: Array(".martlet-restore-\(plan.present)".utf8), in: plan.roots,
             cloningFrom: plan.target.map { target in { $0.inSnapshot(target) } })
         guard let target = plan.target else { return }
         progress.begin("restoring content and attributes")
@@ -167,7 +195,8 @@ package struct TreeRestore {
                 try service.clone(group.map(\.item), progress)
             }
         }
-        for root in roots where try !plan.difference.entries.contains(root) {
+        for root in roots
+        where try root != part?.directory && !plan.difference.entries.contains(root) {
             try service.clone([CloneItem(root.inSnapshot(target), .copyAttributes, root)], progress)
         }
     }

@@ -86,6 +86,7 @@ extension VolumeService {
                 guard entry.attributes.kind != .directory else { return }
                 try fileSystem.unlink(entry.place.parent, entry.place.name)
             }
+            progress.add(objects: entries.count)
             round += 1
             for entry in entries where entry.attributes.kind == .directory {
                 try directories.append(AtDepth(round, entry.place))

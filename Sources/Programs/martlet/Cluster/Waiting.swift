@@ -10,10 +10,12 @@ import Platform
 
 /// The options of every command that waits.
 struct WaitOptions: ParsableArguments {
+    static let defaultPatience: Double = 600
+
     @Flag(help: "Return without waiting for completion.")
     var detach = false
     @Option(help: "Stop waiting after this many seconds without progress.")
-    var patience: Double = 600
+    var patience: Double = Self.defaultPatience
 
     func validate() throws {
         if !(patience > 0 && patience < 1e9) {
@@ -25,11 +27,16 @@ struct WaitOptions: ParsableArguments {
 enum Waiting {
 
     /// Polls `step` until the operation finishes, fails or stalls. The error for a stall names the
-    /// operation `what` and the `command` that shows its progress.
+    /// operation `what` and the `command` that shows its progress. An operation that `isOftenQuick`
+    /// is first polled silently, at short intervals.
     static func until(
-        patience: Double, _ what: String, shownBy command: String,
+        patience: Double, _ what: String, shownBy command: String, isOftenQuick: Bool = false,
         _ step: () throws(MartletError) -> TaskProgress
     ) throws(MartletError) {
+        for _ in 0..<(isOftenQuick ? 20 : 0) {
+            if try step().isDone { return }
+            usleep(20_000)
+        }
         let line = ProgressLine()
         defer { line.finish() }
         var last: TaskProgress?
@@ -54,11 +61,12 @@ enum Waiting {
     }
 
     private static func bar(_ step: TaskProgress) -> String {
+        guard let count = step.count else { return step.text }
         let width = 30
         let filled = step.isDone ? width : step.done * width / step.total
         let bar =
             String(repeating: "#", count: filled) + String(repeating: ".", count: width - filled)
-        var line = "[\(bar)] \(step.done) of \(step.total) \(step.unit)"
+        var line = "[\(bar)] \(count)"
         if let left = step.left, !step.isDone { line += ", about \(left) s left" }
         if let blocker = step.blocker { line += ", waiting for \(blocker.prefix(60))" }
         return line

@@ -85,20 +85,6 @@ struct PathArgument {
     }
 }
 
-extension VolumeService {
-    /// Nil if the path does not exist, or is closed to the key.
-    fileprivate func find(_ path: RemotePath) throws(MartletError) -> Attributes? {
-        do throws(MartletError) {
-            return try resolve(path, followLast: false)
-        } catch {
-            guard [.notFound, .notDirectory, .permissionDenied].contains(error.code) else {
-                throw error
-            }
-            return nil
-        }
-    }
-}
-
 extension MountedPath {
     /// The same place as the service's key sees it; nil if it belongs to another cell or is out of
     /// reach. The keys of the mount and of the command may have different roots.

@@ -158,8 +158,15 @@ struct SnapshotList: ParsableCommand {
                     + "hidden directory: ls \((path + "/.snapshots").shellQuoted)")
         }
         let path = try PathArgument(path)
-        try cell.withVolumes("snapshot list", needs: .snapshots) {
-            print(try SnapshotReport(path.resolve($0), $0), asJSON: json)
+        try cell.withVolumes("snapshot list", needs: .snapshots) { service in
+            let volume = try service.volume(at: path.resolve(service))
+            print(SnapshotReport(try service.snapshots(of: volume), of: volume), asJSON: json)
+            for outer in try service.chain(of: volume.volume.parent)
+            where outer.snapshots > 0 && !json {
+                Warnings.report(
+                    "the snapshots of the enclosing volume include this one: martlet snapshot list "
+                        + outer.path.name.shellQuoted)
+            }
         }
     }
 }
@@ -172,6 +179,11 @@ struct SnapshotSchedule: ParsableCommand {
             snapshots do not expire. After a number is lowered, also to 0, the surplus expires at \
             the end of the period. A mirror takes no snapshots: its schedule expires and locks \
             those that it receives. Without options, the command shows the schedule.
+
+            With --nested, each volume directly in this one takes the snapshots as its own, so \
+            that they go when that volume is destroyed. This includes later volumes, but no \
+            volume with a different schedule. The volume itself then takes them only while it has \
+            data outside those volumes.
             """)
 
     @Argument(help: "The volume.")
@@ -186,6 +198,8 @@ struct SnapshotSchedule: ParsableCommand {
     var monthly: UInt16?
     @Option(help: "Lock each new snapshot for this long, such as 14d, or `none`.")
     var lock: String?
+    @Flag(inversion: .prefixedNo, help: "Let each nested volume take the snapshots as its own.")
+    var nested: Bool?
     @Option(help: "The age of a mirror above which health warns, or `none`. Default: 2d.")
     var maxAge: String?
     @Flag(help: "Print JSON.")
@@ -210,6 +224,10 @@ struct SnapshotSchedule: ParsableCommand {
             if let age { volume.schedule.maxAgeSeconds = age }
             volume.lockSeconds = locked ?? volume.lockSeconds
             try Self.checkLimit(of: volume)
+            // This goes first, or the volume would at once take a snapshot of all nested ones.
+            if let nested, nested != volume.schedulesNested {
+                try service.perform(.scheduleNested(volume.id, nested), status.path.name)
+            }
             if volume != status.volume {
                 let changed = volume.lockSeconds == status.volume.lockSeconds ? nil : locked
                 try service.perform(
@@ -217,8 +235,21 @@ struct SnapshotSchedule: ParsableCommand {
             }
             let changed = try service.status(of: volume.id) ?? status
             try announceExpiry(in: changed, service)
-            print(try VolumeReport(service, [changed]), asJSON: json)
+            let inner =
+                changed.volume.schedulesNested && !json
+                ? try service.list().volumes.filter { $0.volume.parent == volume.id } : []
+            announceOwnData(in: changed, beside: inner)
+            print(try VolumeReport(service, [changed] + inner), asJSON: json)
         }
+    }
+
+    private func announceOwnData(in status: VolumeStatus, beside inner: [VolumeStatus]) {
+        let own = inner.reduce(status.used) { $0 - $1.used }.bytes
+        guard status.volume.schedulesNested, !json, own > 0 else { return }
+        Warnings.report(
+            "\(status.path.name) has \(Amounts.human(own)) outside its nested volumes, so it takes "
+                + "the snapshots too, and they include those volumes. To avoid that, make each of "
+                + "its directories a volume (martlet volume create), and move other files away")
     }
 
     private static func checkLimit(of volume: Volume) throws(MartletError) {

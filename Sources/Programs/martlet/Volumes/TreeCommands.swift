@@ -6,6 +6,7 @@ import MartletAdmin
 import MartletKit
 import Platform
 import VolumeTools
+import Wire
 
 struct CloneCommand: ParsableCommand {
     static let configuration = CommandConfiguration(
@@ -81,33 +82,44 @@ struct SnapshotDiff: ParsableCommand {
 
 struct SnapshotRestore: ParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "restore", abstract: "Return a volume to the state of a snapshot.",
+        commandName: "restore",
+        abstract: "Return a volume, a directory or a file to its state in a snapshot.",
         discussion: """
-            A new snapshot keeps the present state, and later snapshots stay. The restore copies \
-            no data. It is not atomic, so stop the volume's writers first. If it fails, repeat it.
+            The snapshot can be one of any volume that contains the path. Nothing outside the path \
+            changes. A new snapshot keeps the present state, and later snapshots stay. The restore \
+            copies no data. It is not atomic, so stop the writers first. If it fails, repeat it.
             """)
 
-    @OptionGroup var arguments: SnapshotArguments
+    @Argument(help: "The volume, directory or file. It need not exist any more.")
+    var path: String
+    @Argument(help: "The name of the snapshot.")
+    var name: String
+    @Flag(help: "Print JSON.")
+    var json = false
+    @OptionGroup var cell: CellOptions
 
     mutating func run() throws {
-        let (argument, name) = (try PathArgument(arguments.path), arguments.name)
-        let (path, safety) = try arguments.cell.runTool("snapshot restore") { service, progress in
+        let (argument, name) = (try PathArgument(path), name)
+        let (path, part, safety) = try cell.runTool("snapshot restore") { service, progress in
             let path = try argument.resolve(service, .destroying)
-            let volume = try service.volume(at: path)
-            let target = try service.snapshot(name, of: volume)
-            let snapshots = try service.snapshots(of: volume)
-            let earlier = TreeRestore.earlierStates(in: snapshots, target: target)
+            let part = try describing(path.text) { try TreePart(path, in: name, service) }
+            let snapshots = try service.snapshots(of: part.volume)
+            let earlier = TreeRestore.earlierStates(in: snapshots, target: part.snapshot)
             if !earlier.isEmpty {
                 Warnings.report(
                     "if this repeats an interrupted restore, the state that it saves is partly "
                         + "restored. Earlier restores saved "
                         + earlier.map(\.shown).joined(separator: ", "))
             }
-            return (path, try TreeRestore(volume, service, progress).restore(target))
+            return (path, part, try TreeRestore.restore(part, service, progress))
         }
-        if arguments.json {
-            return print(json: ["volume": path.text, "snapshot": name, "previous": safety.name])
+        let volume = part.isWholeVolume ? path.text : part.volume.path.name
+        if json {
+            return print(json: [
+                "volume": volume, "path": path.text, "snapshot": name, "previous": safety.name,
+            ])
         }
-        print("restored \(name.shown); snapshot \(safety.name) has the previous state")
+        let owner = part.isWholeVolume ? "" : " of \(volume.shown)"
+        print("restored \(name.shown); snapshot \(safety.name)\(owner) has the previous state")
     }
 }

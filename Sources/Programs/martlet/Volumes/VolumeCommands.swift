@@ -1,9 +1,8 @@
-// `martlet volume create|set|list|wait|remove`.
+// `martlet volume create|set|list|wait|remove|destroy`.
 
 import ArgumentParser
 import Base
 import Client
-import Glibc
 import MartletAdmin
 import MartletKit
 import Platform
@@ -16,20 +15,16 @@ struct VolumeCommand: ParsableCommand {
         abstract: "Manage volumes: directories with a quota, a goal and snapshots.",
         subcommands: [
             VolumeCreate.self, VolumeSet.self, VolumeList.self, VolumeWaitCommand.self,
-            VolumeRemove.self,
+            VolumeRemove.self, VolumeDestroy.self,
             VolumeReplicate.self, VolumeDemote.self, VolumePromote.self,
         ])
 }
 
 extension VolumeConversion {
     func wait(_ options: WaitOptions, _ what: String) throws(MartletError) {
-        // A small directory is converted long before the first regular poll.
-        for _ in 0..<20 {
-            if try progress().isDone { return }
-            usleep(20_000)
-        }
         try Waiting.until(
-            patience: options.patience, what, shownBy: "martlet volume list", progress)
+            patience: options.patience, what, shownBy: "martlet volume list", isOftenQuick: true,
+            progress)
     }
 }
 
@@ -219,5 +214,45 @@ struct VolumeRemove: ParsableCommand {
             wait.detach
                 ? "started: martlet volume list shows the progress"
                 : "\(path.text.shown) is an ordinary directory now")
+    }
+}
+
+struct VolumeDestroy: ParsableCommand {
+    static let configuration = CommandConfiguration(
+        commandName: "destroy",
+        abstract: "Remove a volume with its files, snapshots and deleted files.",
+        discussion: """
+            This cannot be undone. A locked or held snapshot prevents it. The command returns when \
+            the chunk servers have deleted the data, and says what still keeps any of it. If it is \
+            interrupted, repeat it.
+            """)
+
+    @Argument(help: "The volume.")
+    var path: String
+    @Flag(name: .shortAndLong, help: "Also destroy the volumes that are nested in it.")
+    var recursive = false
+    @Flag(help: "Do not ask for confirmation.")
+    var yes = false
+    @Flag(help: "Print JSON.")
+    var json = false
+    @OptionGroup var cell: CellOptions
+
+    mutating func run() throws {
+        let argument = try PathArgument(path)
+        try cell.withVolumes("volume destroy", needs: .admin) { service in
+            let path = try argument.resolve(service, .destroying)
+            let destruction = try describing(path.text) {
+                try VolumeDestruction(path, isRecursive: recursive, service)
+            }
+            if !yes { try confirm(destruction.warning) }
+            let remains = try withProgress { progress in
+                try destruction.run(progress) { (step) throws(MartletError) in
+                    try Waiting.until(
+                        patience: WaitOptions.defaultPatience, "volume destroy",
+                        shownBy: "martlet volume list", isOftenQuick: true, step)
+                }
+            }
+            print(remains, asJSON: json)
+        }
     }
 }
