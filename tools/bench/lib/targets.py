@@ -47,13 +47,13 @@ class Target:
         self.is_competitor = text in COMPETITORS
         self.values: Values = {}
         self.failures: list[str] = []
-        self._directory, self._mount = work / self.name, work / f"{self.name}.mnt"
+        self._directory, self.mount = work / self.name, work / f"{self.name}.mnt"
         self.pids = self._directory / "pids"
 
     def call(self, verb: str) -> bool:
         """Run `up` or `down`. Standard output is reserved for the table."""
         log(f"{self.name}: {verb}")
-        command = [str(self._script), verb, str(self._directory), str(self._mount)]
+        command = [str(self._script), verb, str(self._directory), str(self.mount)]
         environment = os.environ | self._environment
         return subprocess.run(command, stdout=sys.stderr, env=environment).returncode == 0
 
@@ -68,7 +68,7 @@ class Target:
             self.values[figure] = {0: total}
 
     def start_worker(self, suite: list[str]) -> Worker:
-        return Worker([*suite, str(self._mount), "--pids", str(self.pids)])
+        return Worker([*suite, str(self.mount), "--pids", str(self.pids)])
 
 
 @contextmanager
