@@ -33,6 +33,17 @@ install_packages() { # install_packages PACKAGE...: those that are missing
         fail "these Debian packages could not be installed: ${missing[*]}"
 }
 
+# Debian starts a server when it is installed, and again at each boot. Tests start their own.
+without_services() { # without_services UNIT... -- COMMAND...: disables the units that COMMAND installs
+    local new=()
+    while [[ $1 != -- ]]; do
+        [[ -e /lib/systemd/system/$1 ]] || new+=("$1")
+        shift
+    done
+    "${@:2}"
+    if ((${#new[@]})) && [[ -d /run/systemd/system ]]; then systemctl disable --now "${new[@]}" >&2; fi
+}
+
 # Debian's python3 is named by path because python3-venv belongs to it.
 install_python() { # install_python FOLDER REQUIREMENT...: into a virtual environment in .build
     local folder=$root/.build/$1

@@ -50,6 +50,12 @@ AWS_PROVIDER = "install_conda aws-provider 'terraform-provider-aws>=6.46,<7'"
 # The tests of the mutants' copy look for the clients in that copy.
 MUTANT_CLIENTS = f"""{S3_CLIENTS}
     mkdir -p .build/mutants/.build && ln -sfT ../../s3-clients .build/mutants/.build/s3-clients"""
+FILE_SERVERS = (
+    "without_services {smbd,nmbd,samba-ad-dc,ctdb,nfs-ganesha}.service plocate-updatedb.timer -- "
+    "install_packages samba samba-vfs-modules samba-testsuite smbclient ctdb nfs-ganesha "
+    "nfs-ganesha-vfs libnfs13 plocate"
+)
+SMB_CLIENT = "install_python smb-client 'smbprotocol~=1.15'"
 BROWSER = "install_packages chromium chromium-driver python3-selenium"
 
 TESTS = list(swift.find_tests())
@@ -175,6 +181,22 @@ def package() -> Iterator[Job]:
     )
 
 
+def shares() -> Iterator[Job]:
+    """Each module makes its own namespaces."""
+    folder = "Tests/Programs/Shares"
+    reads = [folder, "Tests/Programs/Scripts/support.py", "tools/bench/lib/samba.py"]
+    also = {"commands": ["tools/packaging"]}
+    for name in "torture", "smb", "nfs", "cluster", "commands":
+        command = ("env", f"MARTLET={PROGRAMS}/martlet", ".build/smb-client/bin/python", "-B")
+        yield script(
+            name,
+            Load.WAITING,
+            *(*command, f"{folder}/check.py", name),
+            reads=reads + also.get(name, []),
+            builds=[MARTLET],
+        )
+
+
 def kubernetes() -> Iterator[Job]:
     """Each group of tests gets a new cluster."""
     tools = ("checks/check-kubernetes", "checks/kube", "image", "building", "packaging/chart")
@@ -269,6 +291,13 @@ def table(tree: Tree) -> list[Stage]:
             tuple(at_full_length(is_s3)),
             needs=(*cells, machine.micromamba),
             installs=(DELTA, AWS_CLI_2, OPENTOFU, AWS_PROVIDER),
+        ),
+        Stage(
+            "shares",
+            "Samba, CTDB and NFS-Ganesha with the generated configurations",
+            tuple(shares()),
+            needs=cells,
+            installs=(FILE_SERVERS, SMB_CLIENT),
         ),
         Stage("page", "the status page in Chromium", tuple(page()), installs=(BROWSER,)),
         Stage(

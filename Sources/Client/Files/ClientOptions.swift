@@ -23,6 +23,8 @@ package struct ClientOptions: Sendable {
     package var accessRule: AccessRule
     /// Names the caller that the current thread serves (H1). By default, that is this process.
     package var author: Author.Source?
+    /// Whether that caller takes a change of names or attributes for durable once it has returned.
+    package var callerNeedsCommit: (@Sendable () -> Bool)?
     /// Where a mount keeps the state that its successor needs.
     package var recovery: RecoveryLog?
     /// Receives each new list of masters, one call at a time. It must not block.

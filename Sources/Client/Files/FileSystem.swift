@@ -74,7 +74,9 @@ package final class FileSystem: Sendable {
             options.memory
             ?? ClientMemory(
                 cacheBytes: options.cacheBytes, writeBufferBytes: options.writeBufferBytes)
-        metadata = MetadataClient(masters: masters, hasJournal: options.usesJournal)
+        metadata = MetadataClient(
+            masters: masters, hasJournal: options.usesJournal,
+            callerNeedsCommit: options.callerNeedsCommit)
         references = InodeReferences(recovery: options.recovery)
         data = DataPath(
             metadata: metadata, connector: connector, memory: memory, references: references,

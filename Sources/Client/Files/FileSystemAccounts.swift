@@ -32,6 +32,33 @@ extension FileSystem {
         }
     }
 
+    /// The room in a directory for the new files of the scope's user, whose quotas count too.
+    package func space(
+        in directory: Attributes, for scope: UserScope, _ cancellation: Cancellation?
+    ) throws(FileError) -> VolumeSpace {
+        var space = try space(at: directory.inode, cancellation)
+        guard directory.volume != .none, !directory.inode.isHistorical else { return space }
+        let reply: AccountReply
+        do throws(FileError) {
+            reply = try ask(.quotas(directory.inode), in: scope, cancellation)
+        } catch {
+            // The user can create nothing there, or the cell has no quotas of owners yet.
+            guard [.accessDenied, .stale, .notSupported].contains(error) else { throw error }
+            return space
+        }
+        guard case .volumes(let volumes) = reply else { throw .io }
+        let owners = FileOwners(user: scope.user, group: scope.groups[0], ofNewIn: directory)
+        for usage in volumes.flatMap(\.owners) where owners.contains(usage.owner) {
+            let free = usage.limit - usage.used
+            for unit in [\VolumeUsage.bytes, \.files]
+            where free[keyPath: unit] < space.free[keyPath: unit] {
+                space.free[keyPath: unit] = free[keyPath: unit]
+                space.total[keyPath: unit] = usage.limit[keyPath: unit]
+            }
+        }
+        return space
+    }
+
     /// The totals of a live directory, with every file that this client has closed. Other clients
     /// are not asked.
     package func totals(of directory: InodeID, in scope: UserScope, _ cancellation: Cancellation?)

@@ -54,6 +54,7 @@ extension FileSystem {
         guard mayNameSnapshots(name) else { return }
         let volume = try attributes(of: parent, deadline).volume
         guard volume != .none else { return }
+        if name == VolumeSnapshot.directoryByTime { throw .notPermitted }
         if try masters.ask(.snapshotDirectory(volume), deadline) == name { throw .notPermitted }
     }
 

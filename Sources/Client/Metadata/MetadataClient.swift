@@ -34,9 +34,12 @@ package final class MetadataClient: Sendable {
     package let names: NameHints
     let changedDirectories = ChangedDirectories()
     private var delegations: DelegationCache { grants.delegations }
+    private let callerNeedsCommit: (@Sendable () -> Bool)?
 
-    package init(masters: MasterSession, hasJournal: Bool) {
-        self.masters = masters
+    package init(
+        masters: MasterSession, hasJournal: Bool, callerNeedsCommit: (@Sendable () -> Bool)? = nil
+    ) {
+        (self.masters, self.callerNeedsCommit) = (masters, callerNeedsCommit)
         names = NameHints(recovery: masters.recovery)
         grants = Grants(masters: masters, names: names, hasJournal: hasJournal)
     }
@@ -56,15 +59,18 @@ package final class MetadataClient: Sendable {
     package var journalPosition: JournalPosition { delegations.position }
 
     /// Runs a change. Without write-back, it then waits for the commit of the journal, unless
-    /// `isCovered` says that a later `close` will (K46).
+    /// `isCovered` says that a later `close` will (K46). A caller that needs the commit always
+    /// waits.
     package func durably<Value>(
         _ deadline: Deadline, unless isCovered: @autoclosure () -> Bool = false,
         _ change: () throws(FileError) -> Value
     ) throws(FileError) -> Value {
-        guard hasJournal, !delegations.writesBack else { return try change() }
+        guard hasJournal else { return try change() }
+        let isNeeded = callerNeedsCommit?() ?? false
+        guard isNeeded || !delegations.writesBack else { return try change() }
         let before = journalPosition.made
         let value = try change()
-        guard !isCovered(), journalPosition.made > before else { return value }
+        guard isNeeded || !isCovered(), journalPosition.made > before else { return value }
         try commitJournal(.all, deadline)
         if journalPosition.lost > before { throw .io }
         return value

@@ -74,14 +74,14 @@ package final class Namespace: Sendable {
         do throws(FileError) {
             let found = try find(name, in: parent, deadline)
             metadata.names.record(found.attributes, in: parent, name)
-            if found.attributes.inode.isHistorical, !parent.isHistorical {
+            if !parent.isHistorical, found.attributes.inode == parent.snapshotList {
                 snapshotDirectories.note(name, in: found.attributes.volume)
             }
             return found
         } catch {
             // No cached directory lists the hidden directory of snapshots.
             guard error == .notFound, let volume = cachedVolume(of: parent), volume != .none,
-                try snapshotDirectories.name(in: volume, deadline) == name
+                try snapshotDirectories.hides(name, in: volume, deadline)
             else { throw error }
             return try findAtLeader(name, in: parent, deadline)
         }

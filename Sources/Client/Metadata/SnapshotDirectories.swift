@@ -1,5 +1,5 @@
-// The name under which each volume shows its snapshots. No cached directory lists that entry, so a
-// lookup that misses in a cache must go to the masters if it has this name.
+// The names under which each volume shows its snapshots. No cached directory lists those entries,
+// so a lookup that misses in a cache must go to the masters if it has such a name.
 
 import Base
 import ClientSessions
@@ -16,12 +16,18 @@ final class SnapshotDirectories: Sendable {
 
     /// Whether the name is known to be hidden in some volume.
     func contains(_ name: [UInt8]) -> Bool {
-        name == VolumeSettings.defaultSnapshotDirectory
+        name == VolumeSettings.defaultSnapshotDirectory || name == VolumeSnapshot.directoryByTime
             || names.withLock { $0.values.contains { $0.name == name } }
     }
 
     /// Errors: interrupted and timedOut, unless an older name is known.
-    func name(in volume: VolumeID, _ deadline: Deadline) throws(FileError) -> [UInt8] {
+    func hides(_ name: [UInt8], in volume: VolumeID, _ deadline: Deadline) throws(FileError) -> Bool
+    {
+        if name == VolumeSnapshot.directoryByTime { return true }
+        return try self.name(in: volume, deadline) == name
+    }
+
+    private func name(in volume: VolumeID, _ deadline: Deadline) throws(FileError) -> [UInt8] {
         let known = names.withLock { $0[volume] }
         if let known, BootClock.now() < known.expiry { return known.name }
         var name = known?.name ?? VolumeSettings.defaultSnapshotDirectory

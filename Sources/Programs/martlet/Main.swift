@@ -105,7 +105,7 @@ struct Martlet: ParsableCommand {
         subcommands: [
             Up.self, Down.self, Initialize.self, JoinCommand.self, KeyCommand.self,
             EncryptCommand.self, ConfigCommand.self, MountCommand.self, Unmount.self,
-            S3Command.self, DeclineCommand.self,
+            ShareCommand.self, S3Command.self, DeclineCommand.self,
         ])
     private static let files = CommandGroup(
         name: "File",

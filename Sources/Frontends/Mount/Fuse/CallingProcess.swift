@@ -1,9 +1,11 @@
-// Identifies the process behind a request, for deleted files (V14) and the history of changes (H1).
+// Identifies the process behind a request, for deleted files (V14), the history of changes (H1)
+// and NFS servers (K62).
 
 package import Base
 import ClientSessions
 import Glibc
 import Platform
+import Synchronization
 
 package struct CallingProcess: Hashable, Sendable {
     let id: UInt32
@@ -25,12 +27,32 @@ package struct CallingProcess: Hashable, Sendable {
     private static let threads = Locked(RecentTable<pid_t, Known>(generation: 1_024))
     private static let host = Array(hostName().utf8)
     private static let unknown = Author(.init(user: nil, program: [], host: host))
+    private static let ganesha = Array("ganesha.nfsd".utf8)
+    private static let metGanesha = Atomic(false)
+    private static let kernelServer = Array("nfsd".utf8)
 
     /// The author of the request that the calling thread is serving.
-    package static let currentAuthor: Author.Source = {
-        guard let slot = ReaderPool.currentSlot else { return unknown }
+    package static let currentAuthor: Author.Source = { current?.author ?? unknown }
+    /// Whether that request is from an NFS server, which confirms changes without a sync (K62).
+    package static let isServingNFS: @Sendable () -> Bool = {
+        current.map { $0.isGanesha || $0.program == kernelServer } ?? false
+    }
+
+    var isGanesha: Bool { program == Self.ganesha }
+    /// Whether Ganesha has made this request or an earlier one. It reads attributes as root.
+    static var hasMetGanesha: Bool {
+        if metGanesha.load(ordering: .relaxed) { return true }
+        guard [0, .max].contains(ReaderPool.currentSlot?.user), current?.isGanesha == true else {
+            return false
+        }
+        metGanesha.store(true, ordering: .relaxed)
+        return true
+    }
+
+    private static var current: CallingProcess? {
+        guard let slot = ReaderPool.currentSlot else { return nil }
         let user = slot.user == .max ? readProcessID("Uid", of: slot.thread) : slot.user
-        return CallingProcess(thread: slot.thread, user: user).author
+        return CallingProcess(thread: slot.thread, user: user)
     }
 
     /// The process that a thread had at its last request. It reads nothing.

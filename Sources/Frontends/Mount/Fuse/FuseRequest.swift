@@ -68,7 +68,8 @@ struct FuseRequest {
     /// `stored` is the number of bytes that the file occupies.
     func reply(_ attributes: Attributes, stored: UInt64, ttl: Interval?) {
         var status = stat(attributes, stored: stored)
-        fuse_reply_attr(raw, &status, ttl?.seconds ?? fuse_entry_param.tick)
+        let seconds = attributes.dependsOnCaller ? 0 : ttl?.seconds ?? fuse_entry_param.tick
+        fuse_reply_attr(raw, &status, seconds)
     }
 
     func reply(target: [UInt8]) {
@@ -123,6 +124,7 @@ extension fuse_entry_param {
         attr_timeout = attributeTTL?.seconds ?? Self.tick
         // The stored size of a sparse file is computed only on an attribute request.
         if attributes.flags.contains(.sparse) { attr_timeout = 0 }
+        if attributes.dependsOnCaller { attr_timeout = 0 }
         if attributes.kind == .directory, ttl == nil { entry_timeout = Self.tick }
         attr = stat(attributes)
     }

@@ -139,7 +139,8 @@ package final class FuseSession: Sendable {
             fileSystem, memory, settings, log
         )
         meter = CallMeter(log)
-        operations = FuseOperations(fileSystem: fileSystem, root: memory.root, options: options)
+        operations = FuseOperations(
+            fileSystem: fileSystem, cell: memory.cell, root: memory.root, options: options)
         if let inherited = settings.links.inherited {
             connection = try FuseConnection(inheriting: inherited.fuse, operations, memory)
             operations.pages.begin(

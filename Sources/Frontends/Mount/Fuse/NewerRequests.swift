@@ -68,7 +68,7 @@ extension FuseOperations {
     /// bytes).
     func statx(_ request: FuseRequest, _ number: fuse_ino_t) {
         let found = request.attempt { (cancellation) throws(FileError) in
-            let found = try attributes(number, cancellation)
+            let found = try shown(attributes(number, cancellation), to: request, cancellation)
             return (found, storedBytes(of: found, cancellation))
         }
         guard let (found, stored) = found else { return }

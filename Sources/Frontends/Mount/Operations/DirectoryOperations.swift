@@ -282,6 +282,8 @@ extension FuseOperations {
         if offset == 0, add([dot], inode(number), 1) { offset = 1 }
         guard offset == 1 else { return offset }
         let parent = nodes.withLock { $0.parent(of: number) } ?? number
+        // Samba ends a listing at ".." if the parent lacks this snapshot, as that of a volume does.
+        if inode(parent).isListByTime { return 2 }
         return add([dot, dot], inode(parent), 2) ? 2 : 1
     }
 }

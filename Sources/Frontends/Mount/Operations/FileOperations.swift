@@ -67,6 +67,11 @@ extension FuseOperations {
         return value
     }
 
+    /// For an NFS server, makes a creation or a change of content other than a write durable (K62).
+    private func syncForNFS(_ file: OpenFile, _ cancellation: Cancellation) throws(FileError) {
+        if CallingProcess.isServingNFS() { try fileSystem.sync(file, cancellation) }
+    }
+
     /// Gives an open file to the kernel's layer, and fills in the reply.
     private func addHandle(
         _ file: OpenFile, isEmptied: Bool, _ info: UnsafeMutablePointer<fuse_file_info>,
@@ -95,7 +100,10 @@ extension FuseOperations {
                 try fileSystem.open(inode, options: options, cancellation)
             }
             do throws(FileError) {
-                if options.truncate { try dropPrivileges(request, inode, attributes, cancellation) }
+                if options.truncate {
+                    try dropPrivileges(request, inode, attributes, cancellation)
+                    try syncForNFS(file, cancellation)
+                }
             } catch {
                 fileSystem.release(file)
                 throw error
@@ -139,6 +147,10 @@ extension FuseOperations {
                 }
             }
             guard let (file, attributes) = made else { throw .stale }
+            do throws(FileError) { try syncForNFS(file, cancellation) } catch {
+                fileSystem.release(file)
+                throw error
+            }
             _ = retain(attributes, at: try? .init(parent, self.name(name)), for: request)
             addHandle(file, isEmptied: attributes.size == 0, info, request, cancellation)
             return attributes
@@ -204,7 +216,9 @@ extension FuseOperations {
             inherited.noteWrite(through: handle, by: request.thread)
         }
         return reporting(file, request) { (cancellation, _) throws(FileError) in
-            try files.changing(file) { () throws(FileError) in try body(cancellation) }
+            let value = try files.changing(file) { () throws(FileError) in try body(cancellation) }
+            try syncForNFS(file, cancellation)
+            return value
         }
     }
 

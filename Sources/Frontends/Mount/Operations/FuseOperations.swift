@@ -32,6 +32,7 @@ final class FuseOperations: Sendable {
     }()
 
     let fileSystem: FileSystem
+    let cell: CellID
     /// The directory that is mounted.
     let root: InodeID
     let buffers = BufferPool(size: FuseOperations.maxTransfer)
@@ -51,8 +52,9 @@ final class FuseOperations: Sendable {
     let rootAccount: ClientKey.Account?
     var order: ReplyOrder { files.order }
 
-    init(fileSystem: FileSystem, root: InodeID, options: SystemOptions) {
+    init(fileSystem: FileSystem, cell: CellID, root: InodeID, options: SystemOptions) {
         self.fileSystem = fileSystem
+        self.cell = cell
         self.root = root
         self.options = options
         nodes = RecordedNodes(fileSystem.recovery)
@@ -142,12 +144,14 @@ final class FuseOperations: Sendable {
 
     func getattr(_ request: FuseRequest, _ number: fuse_ino_t) {
         // The client caches these attributes in place of the kernel, and for no longer.
-        if let found = fileSystem.attributesAfterChange(of: inode(number), maxAge: Self.tick * 2) {
+        if let found = fileSystem.attributesAfterChange(of: inode(number), maxAge: Self.tick * 2),
+            !found.dependsOnCaller
+        {
             directories.note(found)
             return request.reply(found, stored: found.size, ttl: .zero)
         }
         let found = request.attempt { (cancellation) throws(FileError) in
-            let found = try attributes(number, cancellation)
+            let found = try shown(attributes(number, cancellation), to: request, cancellation)
             return (found, storedBytes(of: found, cancellation))
         }
         if let (found, stored) = found {
@@ -324,9 +328,25 @@ final class FuseOperations: Sendable {
         }
     }
 
+    /// The room that the caller has, so that `df` and Samba show the quotas of users too.
+    private func space(at number: fuse_ino_t, _ request: FuseRequest, _ cancellation: Cancellation)
+        throws(FileError) -> VolumeSpace
+    {
+        let inode = inode(number)
+        let directory = cache.names(of: inode).first?.parent ?? inode
+        if request.caller.user != 0 || rootAccount != nil,
+            let found = try? fileSystem.attributes(directory, cancellation),
+            found.kind == .directory
+        {
+            let scope = scope(of: request, below: directory)
+            return try fileSystem.space(in: found, for: scope, cancellation)
+        }
+        return try fileSystem.space(at: inode, cancellation)
+    }
+
     func statfs(_ request: FuseRequest, _ number: fuse_ino_t) {
         let found = request.attempt { (cancellation) throws(FileError) in
-            try fileSystem.space(at: inode(number), cancellation)
+            try space(at: number, request, cancellation)
         }
         guard let found else { return }
         let page = UInt(Limits.page)
@@ -374,6 +394,7 @@ extension FuseOperations {
                 guard let found else { throw .noAttribute }
                 return found
             }
+            if strcmp(name, MountFacts.attribute) == 0 { return facts(for: request) }
             if let total = TotalsAttribute(name) {
                 return try self.value(of: total, number, request, cancellation)
             }
@@ -442,7 +463,9 @@ extension FuseOperations {
             if isUnenforced(name) || isAccessList(name) && !options.hasAccessLists {
                 throw .notSupported
             }
-            if TotalsAttribute(name) != nil { throw .notPermitted }
+            if TotalsAttribute(name) != nil || strcmp(name, MountFacts.attribute) == 0 {
+                throw .notPermitted
+            }
             var wanted: ExtendedFlags = []
             if flags & MARTLET_XATTR_CREATE != 0 { wanted.insert(.create) }
             if flags & MARTLET_XATTR_REPLACE != 0 { wanted.insert(.replace) }

@@ -28,6 +28,12 @@ extension FuseOperations {
             try fileSystem.require(wanted, inSnapshot: inode, cancellation) {
                 scope(of: request, below: root)
             }
+        } else if request.process.isGanesha {
+            // It checks only the old modes, and then acts as root for a user whom it does not name.
+            // A stranger passes wherever the permissions have stayed the same.
+            try fileSystem.require(wanted, inSnapshot: inode, cancellation) {
+                UserScope(base: root, user: ClientKey.nobody, groups: [ClientKey.nobody])
+            }
         } else if directories.find(inode) != nil {
             // Other users would find the names that the kernel caches for root.
             try fileSystem.reviewGuard(of: inode, cancellation)

@@ -10,10 +10,10 @@ enum HistoricalInode {
     /// Throws stale.
     init(_ inode: InodeID, in tree: FileTree) throws(FileError) {
         if inode.isSnapshotList {
-            guard let slot = try? tree.directorySlot(inode.listedDirectory),
-                inode == inode.listedDirectory.snapshotList
-            else { throw .stale }
-            self = .list(SnapshotList(tree: tree, slot: slot))
+            guard let slot = try? tree.directorySlot(inode.listedDirectory) else { throw .stale }
+            let list = SnapshotList(tree: tree, slot: slot, isByTime: inode.isListByTime)
+            guard list.inode == inode else { throw .stale }
+            self = .list(list)
             return
         }
         let view = try SnapshotView(
@@ -101,13 +101,13 @@ enum HistoricalInode {
 }
 
 extension FileTree {
-    /// The hidden directory, if `name` is its name and the directory has one.
+    /// The hidden directory with this name, if the directory has one.
     func snapshotList(_ name: [UInt8], in slot: Int) -> Attributes? {
         let (volume, directory) = (inodes[slot].volume, inodes.id(slot))
-        guard hasVolumes, volume != .none, name == volumes.snapshotDirectory(in: volume) else {
-            return nil
-        }
-        let list = SnapshotList(tree: self, slot: slot)
+        guard hasVolumes, volume != .none else { return nil }
+        let isByName = name == volumes.snapshotDirectory(in: volume)
+        guard isByName || name == VolumeSnapshot.directoryByTime else { return nil }
+        let list = SnapshotList(tree: self, slot: slot, isByTime: !isByName)
         return isVolumeRoot(directory) || list.hasEntries ? list.attributes : nil
     }
 

@@ -1,4 +1,4 @@
-// The hidden directory that lists the snapshots of a live directory.
+// The hidden directories that list the snapshots of a live directory, by name and by time.
 //
 // A snapshot that contains the directory's inode shows that inode, wherever it was. Any other
 // snapshot shows the directory that had the same path below their nearest common ancestor. A
@@ -9,12 +9,14 @@ import Base
 struct SnapshotList {
     let tree: FileTree
     let slot: Int
+    let isByTime: Bool
 
     var directory: InodeID { tree.inodes.id(slot) }
+    var inode: InodeID { isByTime ? directory.listByTime : directory.snapshotList }
 
     /// The permissions are those of the live directory. The size is at least the number of entries.
     var attributes: Attributes {
-        var list = tree.inodes[slot].attributes(of: directory.snapshotList)
+        var list = tree.inodes[slot].attributes(of: inode)
         let listed = snapshots.filter { $0.kind != .temporary }
         (list.links, list.size) = (1, UInt64(listed.count))
         list.flags.formIntersection(.accessList)
@@ -36,14 +38,16 @@ struct SnapshotList {
 
     func lookup(_ name: [UInt8]) -> Attributes? {
         var names: [[UInt8]] = []
-        return snapshots.first { $0.name.utf8.elementsEqual(name) }
-            .flatMap { entry(of: $0, &names)?.attributes }
+        let wanted =
+            isByTime
+            ? snapshot(atTime: name) : snapshots.first { $0.name.utf8.elementsEqual(name) }
+        return wanted.flatMap { entry(of: $0, &names)?.attributes }
     }
 
     /// All entries, in cookie order.
     var entries: [DirectoryEntry] {
         var (seen, names) = (Set<[UInt8]>(), [[UInt8]]())
-        return snapshots.filter {
+        return (isByTime ? timeline.map(\.renamed) : snapshots).filter {
             $0.kind != .temporary && seen.insert(Array($0.name.utf8)).inserted
         }.sorted { $0.id < $1.id }.compactMap { entry(of: $0, &names) }
     }
@@ -51,6 +55,46 @@ struct SnapshotList {
     /// The snapshots of the enclosing volumes. Inner names hide outer ones.
     private var snapshots: [VolumeSnapshot] {
         tree.volumes.chain(tree.inodes[slot].volume).flatMap { tree.snapshots.all(of: $0.key) }
+    }
+
+    private struct Moment {
+        let second: Int64
+        let snapshot: VolumeSnapshot
+
+        var renamed: VolumeSnapshot {
+            var renamed = snapshot
+            renamed.name = VolumeSnapshot.name(ofSecond: second)
+            return renamed
+        }
+    }
+
+    /// Gives each snapshot the first free second from its time on. Outer volumes choose first, so
+    /// that a snapshot has the same name in every directory.
+    private var timeline: [Moment] {
+        var (moments, taken) = ([Moment](), Set<Int64>())
+        for volume in tree.volumes.chain(tree.inodes[slot].volume).reversed() {
+            let own = tree.snapshots.all(of: volume.key).filter { $0.kind != .temporary }
+            var second: Int64 = 0
+            for snapshot in own.sorted(by: { ($0.taken, $0.id) < ($1.taken, $1.id) }) {
+                second = max(second, snapshot.taken.nanoseconds / Interval.seconds(1).nanoseconds)
+                while !taken.insert(second).inserted { second += 1 }
+                moments.append(Moment(second: second, snapshot: snapshot))
+            }
+        }
+        return moments.sorted { $0.second < $1.second }
+    }
+
+    /// The names ascend with the times, so a bisection formats only a few of them.
+    private func snapshot(atTime name: [UInt8]) -> VolumeSnapshot? {
+        var rest = timeline[...]
+        while !rest.isEmpty {
+            let middle = rest.startIndex + rest.count / 2
+            let found = rest[middle].renamed
+            if found.name.utf8.elementsEqual(name) { return found }
+            let isEarlier = name.lexicographicallyPrecedes(found.name.utf8)
+            rest = isEarlier ? rest[..<middle] : rest[(middle + 1)...]
+        }
+        return nil
     }
 
     private func entry(of snapshot: VolumeSnapshot, _ names: inout [[UInt8]]) -> DirectoryEntry? {

@@ -67,6 +67,7 @@ struct MountServer {
             cacheBytes: options.cache, writeBufferBytes: options.buffer,
             usesJournal: !system.areSynchronous, accessRule: system.accessRules.files)
         (client.recovery, client.author) = (recovery, CallingProcess.currentAuthor)
+        client.callerNeedsCommit = CallingProcess.isServingNFS
         memory.masters = target.masters
         client.didLearnMasters = { memory.masters = $0 }
         let fileSystem = try CellOptions.connect(to: target, retryingUntil: end, client)

@@ -20,14 +20,16 @@ package struct BarrierNumber: Identifier, Coded {
 
 // Objects in snapshots have inode numbers of their own, so clients read them like any other file.
 // Bit 33 of the slot marks them, and the generation is replaced by the snapshot's handle. Bit 32
-// marks the hidden directory that lists the snapshots of a live directory.
+// marks a hidden directory that lists the snapshots of a live directory: by name if bit 33 is set
+// too, and otherwise by time.
 extension InodeID {
     private static let snapshotBit: UInt64 = 1 << 33
     private static let listBit: UInt64 = 1 << 32
 
     /// Whether this is an object in a snapshot, or a list of snapshots. Both are read-only.
-    package var isHistorical: Bool { rawValue & Self.snapshotBit != 0 }
-    package var isSnapshotList: Bool { isHistorical && rawValue & Self.listBit != 0 }
+    package var isHistorical: Bool { rawValue & (Self.snapshotBit | Self.listBit) != 0 }
+    package var isSnapshotList: Bool { rawValue & Self.listBit != 0 }
+    package var isListByTime: Bool { isSnapshotList && rawValue & Self.snapshotBit == 0 }
     package var isInSnapshot: Bool { isHistorical && !isSnapshotList }
     /// The slot of the live inode.
     package var liveSlot: UInt64 { rawValue & (Self.listBit - 1) }
@@ -40,6 +42,8 @@ extension InodeID {
     package var snapshotList: InodeID {
         InodeID(rawValue: rawValue | Self.snapshotBit | Self.listBit)
     }
+    /// The same snapshots, named by their times.
+    package var listByTime: InodeID { InodeID(rawValue: rawValue | Self.listBit) }
     /// The live directory of a list of snapshots.
     package var listedDirectory: InodeID { InodeID(slot: liveSlot, generation: generation) }
 }
@@ -234,6 +238,8 @@ package struct VolumeSnapshot: Supplemented {
 
     /// The name of the snapshot that stands for a mirror's base during a repair. It gets no lock.
     package static let repairName = ".martlet-repair"
+    /// The hidden directory that names the snapshots by their times. No volume can rename it.
+    package static let directoryByTime = Array(".martlet-versions".utf8)
 
     package init(id: BarrierNumber, volume: VolumeID, name: String, kind: Kind, identity: UInt64) {
         (self.id, self.volume, self.name) = (id, volume, name)

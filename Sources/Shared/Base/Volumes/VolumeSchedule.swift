@@ -155,6 +155,18 @@ extension Volume: Supplemented {
     }
 }
 
+extension VolumeSnapshot {
+    /// The name of a second since 1970 in SMB's notation, such as `@GMT-2026.03.02-14.00.00`.
+    package static func name(ofSecond second: Int64) -> String {
+        let date = CalendarDate(.zero + .seconds(second))
+        let clock = [second / 3_600 % 24, second / 60 % 60, second % 60].map(two)
+        return "@GMT-\(date.year).\(two(date.month)).\(two(date.day))-"
+            + clock.joined(separator: ".")
+    }
+}
+
+private func two(_ value: Int64) -> String { value < 10 ? "0\(value)" : "\(value)" }
+
 private struct CalendarDate {
     static let hour = Interval.seconds(3_600).nanoseconds
     private(set) var year: Int64 = 1_970
@@ -217,7 +229,6 @@ extension VolumeSnapshot {
 
     /// `hourly-2026-03-01T14`, `daily-2026-03-01`, `weekly-2026-03-02` or `monthly-2026-03-01`.
     package static func name(of kind: Kind, at time: Timestamp) -> String {
-        func two(_ value: Int64) -> String { value < 10 ? "0\(value)" : "\(value)" }
         let day = CalendarDate(time)
         let date = "\(day.year)-\(two(day.month))-\(two(day.day))"
         return switch kind {
