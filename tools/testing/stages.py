@@ -185,8 +185,8 @@ def shares() -> Iterator[Job]:
     """Each module makes its own namespaces."""
     folder = "Tests/Programs/Shares"
     reads = [folder, "Tests/Programs/Scripts/support.py", "tools/bench/lib/samba.py"]
-    also = {"commands": ["tools/packaging"]}
-    for name in "torture", "smb", "nfs", "cluster", "commands":
+    also = {"commands": ["tools/packaging"], "lab_page": ["docs/start/LAB.md"]}
+    for name in "torture", "smb", "lab_page", "nfs", "cluster", "commands":
         command = ("env", f"MARTLET={PROGRAMS}/martlet", ".build/smb-client/bin/python", "-B")
         yield script(
             name,

@@ -237,4 +237,4 @@ class TableTests(unittest.TestCase):
     def test_few_jobs_read_the_manual(self) -> None:
         readers = {j.name for _, j in self.jobs if any(p.startswith(swift.MANUAL) for p in j.reads)}
         checks = {"manual.links", "manual.commands", "ClusterTests.TutorialTests"}
-        self.assertEqual(readers, {"StyleTests", "hosts", *checks})
+        self.assertEqual(readers, {"StyleTests", "hosts", "lab_page", *checks})
