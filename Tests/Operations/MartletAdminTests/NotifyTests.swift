@@ -55,7 +55,7 @@ import Wire
                 OutageTurn.wait(behind: Array(repeating: state, count: $0))
             }
             #expect(
-                waits.count <= 6 && waits.count { $0 < .seconds(60) } == (state == .open ? 1 : 3))
+                waits.count <= 8 && waits.count { $0 < .seconds(60) } == (state == .open ? 1 : 5))
         }
         #expect(
             OutageTurn.wait(behind: Array(repeating: PortState.silent, count: 299)) == .seconds(20))

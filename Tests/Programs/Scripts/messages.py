@@ -34,13 +34,14 @@ def install_sendmail():
 
 
 @cache
-def parse(file):
-    mail = email.message_from_bytes(file.read_bytes(), policy=email.policy.strict)
+def parse(name):
+    mail = email.message_from_bytes((MAIL / name).read_bytes(), policy=email.policy.strict)
     return str(mail["Subject"]), mail
 
 
 def mails(words=""):
-    return [mail for subject, mail in map(parse, sorted(MAIL.glob("[0-9]*"))) if words in subject]
+    names = sorted(name for name in os.listdir(MAIL) if name.isdigit())
+    return [mail for subject, mail in map(parse, names) if words in subject]
 
 
 class Hook(BaseHTTPRequestHandler):
@@ -216,29 +217,38 @@ def maintenance(hosts, _):
 
 def failed_disks(hosts, _):
     shutil.move(FOLDER / "host4/disk1", FOLDER / "pulled1")
-    text = told("a failed disk", "WARNING DISK_FAILED")
+    text = told("a failed disk", "WARNING DISK_FAILED", limit=90)
     assert f"host4/1: host host4, directory {FOLDER}/host4/disk1" in text, text
     shutil.move(FOLDER / "host4/disk2", FOLDER / "pulled2")
     assert "(now also host4/2)" in told("a second one", "WARNING DISK_FAILED", 2, limit=90)
 
 
 def dead_leader(hosts, _):
-    """The leader dies together with the sender. Then a critical finding follows."""
+    """The sender dies too, so the message takes the longest way."""
+    # This returns once the masters have stored the last message, which would otherwise be repeated.
+    martlet("notify", "test")
+    known = len(mails())
     leader = json.loads(martlet("status", "--json"))["leader"]
     hosts.kill(leader, "master")
     hosts.kill(1, "notifier")
-    told("the death of the leader and the sender", "MASTER_DOWN")
-    assert len(mails("DISK_FAILED")) == 2
-    assert f"{FOLDER}/host4/disk2" in health() and "disk2" in martlet("explain", "host4/2")
-    assert martlet("events").count("has failed or is missing: host host4") == 2
+    for number in (1, 2, 3):
+        hosts.kill(number, "chunkserver")
+    text = told("a critical fault, with the death of the leader and the sender", "CRITICAL")
+    assert "MASTER_DOWN" in text and "SERVER_DOWN" in text, text
+    assert not any("DISK_FAILED" in mail.get_content() for mail in mails()[known:])
     hosts.start(leader, "master")
     hosts.start(1, "notifier")
     for number in (1, 2, 3):
-        hosts.kill(number, "chunkserver")
-    eventually("health is critical", lambda: "MARTLET CRITICAL" in health())
-    assert "SERVER_DOWN" in told("a critical finding", "CRITICAL")
-    for number in (1, 2, 3):
         hosts.start(number, "chunkserver")
+
+    # The server cannot use these paths, as it cannot use a bare mount point.
+    hosts.kill(4, "chunkserver")
+    for name in ("disk1", "disk2"):
+        (FOLDER / "host4" / name).touch()
+    hosts.start(4, "chunkserver")
+    eventually("the disks are still named", lambda: "disk: host4/2: host host4" in health())
+    assert f"{FOLDER}/host4/disk2" in martlet("explain", "host4/2")
+    assert martlet("events").count("has failed or is missing: host host4") == 2
 
 
 def no_quorum(hosts, hook):

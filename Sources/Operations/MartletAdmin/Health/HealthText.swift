@@ -194,7 +194,6 @@ struct HealthText {
         case .dataLost: return nextForLost
         case .damagedRecords: return "martlet scrub status; if more damage appears, replace \(disk)"
         case .copiesDisputed: return "martlet scrub status, and martlet verify PATH"
-        case .notifyFailed: return overview.notifications.remedy
         default: return nextForDiagnosed(finding.code)
         }
     }
@@ -253,6 +252,13 @@ struct HealthText {
             return
                 "martlet explain \(overview.repair.stalledCopies.first?.set.description ?? "SET")"
         case .planStalled: return "martlet rebalance status; martlet rebalance cancel ends the plan"
+        default: return nextForUsers(code)
+        }
+    }
+
+    /// The remedies for the findings about clients, keys, volumes and receivers.
+    private func nextForUsers(_ code: HealthFinding.Code) -> String {
+        switch code {
         case .clientLostWrites:
             return "rewrite the files listed in the mount's log; a remount clears this warning"
         case .keyRotationUnfinished:
@@ -267,6 +273,7 @@ struct HealthText {
         case .ownerNearlyFull:
             return "martlet quota list PATH; remove files, or raise a limit with martlet quota set"
         case .snapshotMissed: return "martlet snapshot create PATH NAME names the obstacle"
+        case .notifyFailed: return overview.notifications.remedy
         default: return "martlet status"
         }
     }

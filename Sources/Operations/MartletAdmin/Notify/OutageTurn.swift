@@ -10,7 +10,7 @@ package enum OutageTurn {
     private static let waits: [Interval] = [20, 300, 3_600, 86_400].map(Interval.seconds)
     /// A host whose server has stopped may have lost its notifier too, so the first few such hosts
     /// cause only a short wait.
-    private static let doubtfulHosts = 2
+    private static let doubtfulHosts = 4
     private static let batch = 64
 
     /// No notifier reports a shorter outage. An election takes a few seconds.
@@ -21,7 +21,7 @@ package enum OutageTurn {
         let closed = hosts.count { $0 == .closed }
         let running = hosts.count { $0 == .open } + max(0, closed - doubtfulHosts)
         guard running < waits.count else { return nil }
-        return waits[running] + .seconds(5) * Int64(min(closed, doubtfulHosts))
+        return waits[running] + .seconds(2) * Int64(min(closed, doubtfulHosts))
     }
 
     /// Tries the addresses in order, until the others can make no difference.
