@@ -36,8 +36,8 @@ struct DiskLabelWatch: Sendable {
         var operations: [Operation] = []
         for server in all where running.contains(server.unit) {
             let (logged, isUp) = (context.metadata.cluster.labelled(server), servers.isUp(server))
-            // This master may have a report from before the disk was replaced.
-            guard let label = (isUp ? reported[server] : nil) ?? logged?.label,
+            // This master's report of a disk that is down may predate the logged label.
+            guard let label = (isUp ? reported[server] : nil) ?? logged?.label ?? reported[server],
                 context.metadata.cluster.server(server) != nil
             else { continue }
             var hasFailed = logged?.hasFailed ?? false
