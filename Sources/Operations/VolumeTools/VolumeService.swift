@@ -120,6 +120,27 @@ package struct VolumeService: Sendable {
         }
     }
 
+    /// The objects along a path, from the root to the last one that exists. A symbolic link is
+    /// refused, unless it is the last component and `mayEndInLink`. A user who can plant a link
+    /// could otherwise redirect an administrator's command to the files of another.
+    package func trail(_ path: RemotePath, mayEndInLink: Bool = false) throws(MartletError)
+        -> [Attributes]
+    {
+        var trail = [try resolve(RemotePath(names: []))]
+        for (depth, name) in zip(1..., path.names) {
+            guard let parent = trail.last, parent.kind == .directory,
+                let found = try attempt(
+                    path.text, { () throws(FileError) in try caller.find(name, in: parent.inode) })
+            else { break }
+            guard found.kind != .symlink || mayEndInLink && depth == path.names.count else {
+                throw MartletError(
+                    symbolicLink: RemotePath(names: Array(path.names.prefix(depth))).text)
+            }
+            trail.append(found)
+        }
+        return trail
+    }
+
     /// A volume and those that enclose it, innermost first, as far as the key sees them.
     package func chain(of id: VolumeID) throws(MartletError) -> [VolumeStatus] {
         guard let own = try status(of: id) else { return [] }
@@ -338,6 +359,14 @@ extension FileSystem {
         var changes = AttributeChanges()
         changes.flags = []
         _ = try setAttributes(object.inode, changes, size: nil)
+    }
+}
+
+extension MartletError {
+    package init(symbolicLink path: String) {
+        self.init(
+            .refusedAsUnsafe,
+            "\(path) is a symbolic link, which this command does not follow; name the real path")
     }
 }
 

@@ -94,6 +94,7 @@ final class TreesScenario: StoryScenario, Scenario, @unchecked Sendable {
         }
         let wanted = (same ?? old).attributes
         guard present?.kind != .directory || wanted.kind == .directory else { return }
+        guard present?.kind != .symlink || wanted.inode != present?.inode else { return }
         func isInside(_ name: Name) -> Bool { (name.path + "/").hasPrefix(path + "/") }
         let others = try content(of: live.filter { !isInside($0) }, datesDirectories: false)
         _ = try TreeRestore.restore(

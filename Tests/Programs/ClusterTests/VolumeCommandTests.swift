@@ -186,6 +186,22 @@ extension Cell {
             try cell.expect("m snapshot restore /home/bob/work monday", 8, "did not exist")
             try cell.expect("m snapshot restore /home/ann/x/y monday", 8, "restore it instead")
             try cell.shell(
+                "cd mnt/home; rm -r ann/d; ln -s ../bob ann/d; m snapshot create ../home/ann link")
+            for command in [
+                "snapshot restore /home/ann/d/work monday", "snapshot restore ann/d/work monday",
+                "snapshot restore ann/d/ monday", "snapshot restore /home/ann/d link",
+                "volume destroy /home/ann/d --yes", "volume destroy ann/d/. --yes",
+                "snapshot remove ann/d s", "volume remove /home/ann/d",
+            ] {
+                try cell.expect("cd mnt/home; m \(command)", 9, "is a symbolic link")
+            }
+            try cell.shell(
+                """
+                ln -s mnt/home local; m snapshot restore local/ann/d monday
+                cmp want mnt/home/ann/d/f; test ! -L mnt/home/ann/d -a -e mnt/home/bob/work
+                """)
+            try cell.expect("m volume destroy /home/ann/d --yes", 8, "volume list")
+            try cell.shell(
                 "m snapshot schedule /home --daily 2 --nested; m snapshot create /home/bob s")
             try cell.shell("m snapshot lock /home/bob s --for 1h")
             try cell.expect("m volume destroy /home --yes", 9, "--recursive")

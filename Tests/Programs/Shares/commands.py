@@ -62,6 +62,8 @@ def bad_input(_):
         refused(USAGE, "rename", "smb", PROJECTS / name, "--name", "x")
     for name in "Global", "ho mes", "a]b", "a;b":
         refused(USAGE, "--name", "smb", PROJECTS, "--name", name)
+    (PROJECTS / "Ann").mkdir()
+    refused(USAGE, "hide the home", "smb", PROJECTS / "Ann", "--homes", GATEWAY / "home")
     for client in "", "*", "a b", "10.0.0.0/33", "10.0.0", "a;}", "host(rw)":
         refused(USAGE, "--clients", "nfs", PROJECTS, "--clients", client)
 

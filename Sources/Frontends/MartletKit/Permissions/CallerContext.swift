@@ -84,7 +84,7 @@ package struct CallerContext: Sendable {
     }
 
     /// The object that a name refers to; nil if the directory has no such name.
-    func find(_ name: [UInt8], in parent: InodeID) throws(FileError) -> Attributes? {
+    package func find(_ name: [UInt8], in parent: InodeID) throws(FileError) -> Attributes? {
         try require(.search, on: parent)
         do throws(FileError) {
             return try fileSystem.lookup(parent, name)

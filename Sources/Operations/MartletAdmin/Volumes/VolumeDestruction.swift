@@ -24,7 +24,14 @@ package struct VolumeDestruction {
     /// Checks that nothing protects the volume.
     package init(_ path: RemotePath, isRecursive: Bool, _ service: VolumeService) throws {
         guard try service.isUpgraded() else { throw MartletError(needingUpgrade: path.text) }
-        (self.service, top) = (service, try service.volume(at: path))
+        guard let root = try service.trail(path).dropFirst(path.names.count).first else {
+            throw MartletError(file: .notFound, path.text)
+        }
+        guard let found = try service.list(at: root.inode).volumes.first else {
+            throw MartletError(
+                .notFound, "\(path.text) is not a volume; martlet volume list shows the volumes")
+        }
+        (self.service, top) = (service, found)
         enclosing = try service.chain(of: top.volume.parent)
         let all = Dictionary(grouping: try service.list().volumes, by: \.volume.parent)
         let levels = sequence(first: [top]) { $0.flatMap { all[$0.volume.id] ?? [] } }
@@ -87,6 +94,7 @@ package struct VolumeDestruction {
         var remains = Remains(of: top)
         do throws(MartletError) {
             try describing(top.path.name) {
+                try close()
                 for volume in volumes { try removeHistory(of: volume) }
                 for volume in volumes.reversed() {
                     remains.openFiles += try remove(volume, progress, wait)
@@ -106,13 +114,24 @@ package struct VolumeDestruction {
         return remains
     }
 
+    /// An interrupted destruction must not leave users a volume that has lost its protection.
+    private func close() throws {
+        for volume in volumes where volume.volume.mirror != nil {
+            try service.perform(.mirror(volume.volume.id, nil), volume.path.name)
+        }
+        let files = service.fileSystem
+        try files.clearFlags(of: files.attributes(top.volume.root))
+        var closed = AttributeChanges()
+        (closed.user, closed.mode) = (0, 0)
+        _ = try files.setAttributes(top.volume.root, closed, size: nil)
+    }
+
     private func removeHistory(of volume: VolumeStatus) throws(MartletError) {
         let (id, name) = (volume.volume.id, volume.path.name)
         try service.stopSchedule(of: volume)
         for snapshot in try service.snapshots(of: volume).reversed() {
             try service.perform(.removeSnapshot(snapshot.id), "snapshot '\(snapshot.name)'")
         }
-        if volume.volume.mirror != nil { try service.perform(.mirror(id, nil), name) }
         try service.perform(.keepChanges(id, .off), name)
     }
 

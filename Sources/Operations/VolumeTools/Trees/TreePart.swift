@@ -48,21 +48,18 @@ package struct TreePart {
 
     /// Finds the part as its directory of snapshots shows it.
     package init(_ path: RemotePath, in name: String, _ service: VolumeService) throws {
-        let home: Attributes
-        if let found = try service.find(path, followLast: true), found.kind == .directory {
-            (home, place) = (found, .directory(found.inode))
-        } else {
+        let trail = try service.trail(path, mayEndInLink: true)
+        let directories = trail.prefix { $0.kind == .directory }
+        let present = trail.dropFirst(path.names.count).first
+        guard let home = directories.last, directories.count >= path.names.count else {
             let parent = RemotePath(names: path.names.dropLast())
-            guard let found = try service.find(parent, followLast: true), found.kind == .directory
-            else {
-                throw MartletError(
-                    .notFound, "the directory \(parent.text) does not exist; restore it instead")
-            }
-            let present = try service.find(RemotePath(names: path.names))?.inode
-            (home, place) = (
-                found, .name(.init(parent: found.inode, name: path.name), present: present)
-            )
+            throw MartletError(
+                .notFound, "the directory \(parent.text) does not exist; restore it instead")
         }
+        place =
+            present?.kind == .directory
+            ? .directory(home.inode)
+            : .name(.init(parent: home.inode, name: path.name), present: present?.inode)
         guard !home.inode.isHistorical else {
             throw MartletError(.usage, "\(path.text) is in a snapshot; name the path to restore")
         }
@@ -74,8 +71,12 @@ package struct TreePart {
         }
         volume = innermost
         snapshot = try service.snapshot(name, of: innermost, or: Array(chain.dropFirst()))
-        guard let found = try Self.find(path, in: snapshot, service) else {
+        guard let found = try Self.find(path, along: directories, in: snapshot, service) else {
             throw MartletError(.notFound, "\(path.text) did not exist in snapshot '\(name)'")
+        }
+        // Nothing would change, and the user may mean the link's target.
+        if present?.kind == .symlink, present?.inode == found {
+            throw MartletError(symbolicLink: path.text)
         }
         old = found
         if case .directory = place,
@@ -89,13 +90,11 @@ package struct TreePart {
 
     /// Follows the path down from its last directory that the snapshot has.
     private static func find(
-        _ path: RemotePath, in snapshot: VolumeSnapshot, _ service: VolumeService
+        _ path: RemotePath, along directories: some Sequence<Attributes>,
+        in snapshot: VolumeSnapshot, _ service: VolumeService
     ) throws -> InodeID? {
-        for depth in (0...path.names.count).reversed() {
-            let above = RemotePath(names: Array(path.names.prefix(depth)))
-            guard let live = try service.find(above, followLast: true), live.kind == .directory,
-                try service.snapshot(snapshot, has: live.inode)
-            else { continue }
+        for (depth, live) in directories.enumerated().reversed()
+        where try service.snapshot(snapshot, has: live.inode) {
             return try reader(of: live.inode, in: snapshot.id, service, ToolProgress())
                 .inodes(at: [Array(path.names.dropFirst(depth))]).first
         }

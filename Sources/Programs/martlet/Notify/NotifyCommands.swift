@@ -122,10 +122,11 @@ struct NotifyTest: ParsableCommand {
         var failures: [String] = []
         for receiver in facts.receivers where before[receiver.delivery.receiver] != nil {
             let problem = isTried(receiver) ? receiver.delivery.problem : "has had no result yet"
+            let name = "\(receiver.label) (receiver \(receiver.delivery.receiver))"
             if let problem {
-                failures.append("the message to \(receiver.label) \(problem)")
+                failures.append("the message to \(name) \(problem)")
             } else {
-                print("sent to \(receiver.label) from \(receiver.delivery.host.shown)")
+                print("sent to \(name) from \(receiver.delivery.host.shown)")
             }
         }
         for notifier in facts.notifiers.filter({ !$0.missing.isEmpty }).prefix(16) {

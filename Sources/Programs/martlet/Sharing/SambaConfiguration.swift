@@ -23,6 +23,7 @@ struct SambaConfiguration {
                 "Samba reserves the name \(share.name); choose another with --name, or use --homes "
                     + "for a share of each user's own")
         }
+        if let homes { try Self.check(shares, hideNoHomeIn: homes) }
         let directories = shares.map(\.directory) + [homes].compactMap(\.self)
         for directory in directories {
             try Self.check(directory, isClustered: isClustered)
@@ -36,6 +37,22 @@ struct SambaConfiguration {
             throw MartletError(
                 .usage, "\(share.directory.path.shellQuoted): Samba cannot name a group with %")
         }
+    }
+
+    /// Samba prefers a named share to the home of the same name.
+    private static func check(_ shares: [NamedShare], hideNoHomeIn homes: SharedDirectory)
+        throws(MartletError)
+    {
+        let users: Set<String>
+        switch LocalFile.names(in: homes.path.pathBytes) {
+        case .success(let names): users = Set(names.map(\.text.folded))
+        case .failure(let error): throw MartletError(errno: error.code, homes.path)
+        }
+        guard let share = shares.first(where: { users.contains($0.name.folded) }) else { return }
+        throw MartletError(
+            .usage,
+            "the share \(share.name.shellQuoted) would hide the home of the same name; rename "
+                + share.directory.path.shellQuoted)
     }
 
     /// Samba repeats this check for each connection.

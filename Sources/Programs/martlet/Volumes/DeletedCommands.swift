@@ -43,7 +43,7 @@ struct DeletedArguments: ParsableArguments {
             return try withProgress { try body(selection, $0) }
         }
         return try cell.runTool(label, needs: destroys ? .volumes : .files) { service, progress in
-            let path = try argument.resolve(service, destroys ? .destroying : .existing)
+            let path = try argument.resolve(service, destroys ? .destroyingEntry : .existing)
             let selection = try Selection(
                 files: DeletedFiles(service, at: path, seconds: seconds),
                 target: target?.resolve(service, .creating), prefix: [])

@@ -16,8 +16,13 @@ struct PathArgument {
         case existing
         /// The command creates the path, so its parent in the cell also takes precedence.
         case creating
-        /// The command destroys something, so an absolute path on a mount is only suggested.
+        /// The command destroys something. An absolute path on a mount is only suggested, and no
+        /// symbolic link of the cell is followed.
         case destroying
+        /// Like `destroying`, for a command that acts on the last component even if it is a link.
+        case destroyingEntry
+
+        fileprivate var destroys: Bool { self == .destroying || self == .destroyingEntry }
     }
     private enum Form {
         case absolute(RemotePath)
@@ -44,6 +49,18 @@ struct PathArgument {
     func resolve(_ service: VolumeService, _ use: Use = .existing) throws(MartletError)
         -> RemotePath
     {
+        let path = try interpret(service, use)
+        guard use.destroys, service.fileSystem.ownKey?.reachesFiles != false else { return path }
+        if case .relative(let mounted) = form, let link = mounted.followedLink(in: text) {
+            throw MartletError(symbolicLink: link.name)
+        }
+        _ = try service.trail(path, mayEndInLink: use == .destroyingEntry)
+        return path
+    }
+
+    private func interpret(_ service: VolumeService, _ use: Use) throws(MartletError)
+        -> RemotePath
+    {
         switch form {
         case .relative(let mounted):
             if let path = try mounted.path(in: service) { return path }
@@ -62,7 +79,7 @@ struct PathArgument {
             guard try service.find(RemotePath(names: probed)) == nil,
                 try DeletedFiles(service, at: path).list(ToolProgress()).isEmpty
             else { return path }
-            guard use == .destroying else { return other }
+            guard use.destroys else { return other }
             throw MartletError(
                 .notFound,
                 "\(path.text) does not exist in the cell. It is a path on a mount; if you mean "
@@ -86,6 +103,15 @@ struct PathArgument {
 }
 
 extension MountedPath {
+    /// The first symbolic link on the mount that the kernel has followed in a relative path.
+    fileprivate func followedLink(in path: String) -> [UInt8]? {
+        let names = Self.names(of: path).dropLast(rest.count)
+        return names.indices.lazy.map { Array(names[...$0].joined(separator: "/".utf8)) }.first {
+            guard let status = stat(of: $0, flags: AT_SYMLINK_NOFOLLOW) else { return false }
+            return status.st_mode & S_IFMT == S_IFLNK && mount.isDevice(status.st_dev)
+        }
+    }
+
     /// The same place as the service's key sees it; nil if it belongs to another cell or is out of
     /// reach. The keys of the mount and of the command may have different roots.
     func path(in service: VolumeService) throws(MartletError) -> RemotePath? {

@@ -101,11 +101,11 @@ struct SnapshotRestore: ParsableCommand {
     mutating func run() throws {
         let (argument, name) = (try PathArgument(path), name)
         let (path, part, safety) = try cell.runTool("snapshot restore") { service, progress in
-            let path = try argument.resolve(service, .destroying)
+            let path = try argument.resolve(service, .destroyingEntry)
             let part = try describing(path.text) { try TreePart(path, in: name, service) }
             let snapshots = try service.snapshots(of: part.volume)
             let earlier = TreeRestore.earlierStates(in: snapshots, target: part.snapshot)
-            if !earlier.isEmpty {
+            if part.isWholeVolume, !earlier.isEmpty {
                 Warnings.report(
                     "if this repeats an interrupted restore, the state that it saves is partly "
                         + "restored. Earlier restores saved "
@@ -119,7 +119,9 @@ struct SnapshotRestore: ParsableCommand {
                 "volume": volume, "path": path.text, "snapshot": name, "previous": safety.name,
             ])
         }
-        let owner = part.isWholeVolume ? "" : " of \(volume.shown)"
-        print("restored \(name.shown); snapshot \(safety.name)\(owner) has the previous state")
+        let (what, owner) =
+            part.isWholeVolume ? ("", "") : ("\(path.text.shown) from ", " of \(volume.shown)")
+        print(
+            "restored \(what)\(name.shown); snapshot \(safety.name)\(owner) has the previous state")
     }
 }
