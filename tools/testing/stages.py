@@ -53,7 +53,7 @@ MUTANT_CLIENTS = f"""{S3_CLIENTS}
 FILE_SERVERS = (
     "without_services {smbd,nmbd,samba-ad-dc,ctdb,nfs-ganesha}.service plocate-updatedb.timer -- "
     "install_packages samba samba-vfs-modules samba-testsuite smbclient ctdb nfs-ganesha "
-    "nfs-ganesha-vfs libnfs13 plocate"
+    "nfs-ganesha-vfs libnfs13 plocate acl"
 )
 SMB_CLIENT = "install_python smb-client 'smbprotocol~=1.15'"
 BROWSER = "install_packages chromium chromium-driver python3-selenium"

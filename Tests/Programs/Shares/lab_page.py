@@ -94,6 +94,7 @@ def snapshots_are_scheduled():
 
 
 def files_have_moved():
+    (MOUNT / "projects/README").write_text("This file is no share.\n")
     assert get(MOUNT / "home/bob/thesis/chapter") == b"bob\n"
     assert os.stat(MOUNT / "projects/genome/reads").st_uid == lab.USERS["bob"]
 
@@ -103,6 +104,8 @@ def laptops_work():
     assert "@GMT-" in smbclient("ann", "ann", "allinfo thesis/chapter")
     assert "sequencer" in smbclient("ann", "genome", "get reads:origin -")
     assert "ACCESS_DENIED" in smbclient("bob", "ann", "ls")
+    smbclient("bob", "genome", "mkdir runs; put /etc/passwd runs/first")
+    assert "user:bob:" in run("getfacl", "-R", MOUNT / "projects")
     martlet("cat", "/home/bob/thesis/chapter", "--cell", "127.0.0.1", "--key", FOLDER / "bob.key")
 
 
@@ -119,6 +122,7 @@ def leaver_is_gone():
     assert os.listdir(MOUNT / "home") == ["ann"]
     assert not list((MOUNT / "home/.snapshots").glob("*/bob/*"))
     assert os.stat(MOUNT / "projects/genome/reads").st_uid == lab.USERS["ann"]
+    assert "user:bob:" not in run("getfacl", "-R", MOUNT / "projects")
     assert "reads" not in smbclient("bob", "genome", "ls")
     files_are_back()
 
