@@ -43,6 +43,8 @@ struct PermitLedger: Sendable {
     private(set) var releases: UInt64 = 0
 
     var awaitsReceipts: Bool { awaitsHorizon || !waits.isEmpty }
+    /// The horizon, until every server has confirmed it.
+    var awaitedHorizon: Timestamp? { awaitsHorizon ? horizon ?? .zero : nil }
 
     // MARK: Permits
 
@@ -74,7 +76,7 @@ struct PermitLedger: Sendable {
         void(Set(fresh.map(\.session)), &cluster, context)
         for holder in fresh { voided[holder.session] = lastVoid }
         let times = all.compactMap { [voided] in voided[$0.session] }
-        return (times + (awaitsHorizon ? [horizon ?? .zero] : [])).max()
+        return (times + [awaitedHorizon].compactMap(\.self)).max()
     }
 
     /// Each notice to the chunk servers needs a later time than the one before.

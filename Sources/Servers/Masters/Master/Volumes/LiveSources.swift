@@ -78,6 +78,9 @@ struct LiveSources: Sendable {
                 let time = ledger.voidPermits(for: chunks, &cluster, context)
             {
                 bans.append(.permits(time))
+            } else if fences > 0, let time = ledger.awaitedHorizon {
+                // Before its first receipt, a server has confirmed no fence. This requests one now.
+                bans.append(.permits(time))
             }
             let wait = Wait(
                 truncation: truncation, bans: bans, spared: isOwn ? key : nil,
