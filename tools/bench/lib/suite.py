@@ -1,4 +1,4 @@
-"""What `workloads` and `deployed` share: the runner, the test data and four workloads."""
+"""What the suites share: the runner, the test data and four workloads."""
 
 import argparse
 import mmap
@@ -26,10 +26,21 @@ from .results import CPU_SUFFIX
 
 MIB = 1 << 20
 Item = TypeVar("Item")
+Unit = Literal["MB/s", "op/s"]
 
 # The programs that workloads run, other than those of every Debian system. Each program has the
 # name of its package.
-PROGRAMS = {"rand_read_4k_qd1": "fio", "rand_read_4k_j16": "fio", "git_clone": "git"}
+PROGRAMS = {
+    **{"rand_read_4k_qd1": "fio", "rand_read_4k_j16": "fio", "git_clone": "git"},
+    **{name: name for name in ("git", "make", "rsync")},
+}
+
+# Git without the user's configuration, and with the same commits in every run.
+GIT = ("git", "-c", "user.name=bench", "-c", "user.email=bench@localhost")
+GIT_ENVIRONMENT = os.environ | {
+    **dict.fromkeys(("GIT_CONFIG_GLOBAL", "GIT_CONFIG_SYSTEM"), "/dev/null"),
+    **dict.fromkeys(("GIT_AUTHOR_DATE", "GIT_COMMITTER_DATE"), "1700000000 +0000"),
+}
 
 # Further names for --only: a group, and the figures that are not named after their workload.
 ALIASES = {
@@ -170,6 +181,7 @@ class Settings(NamedTuple):
     seconds: float  # The duration of a phase.
     files: int  # The size of a batch.
     size: int  # The size of the large file.
+    dataset: int  # The number of files that a data loader chooses from.
 
 
 @dataclass
@@ -199,6 +211,7 @@ class Bench:
         self.root = tempfile.mkdtemp(prefix="bench-", dir=settings.mount)
         self.local, self.pids = settings.local, settings.pids
         self.seconds, self.files, self.size = settings.seconds, settings.files, settings.size
+        self.dataset = settings.dataset
         self.limit = 3 * self.seconds  # The time limit for writing a large file.
         self._deadline = 0.0
 
@@ -220,11 +233,15 @@ class Bench:
             daemons.settle([self.pids], self.seconds)
 
     @contextmanager
-    def meter(self, figure: str, unit: Literal["MB/s", "op/s"] = "op/s") -> Iterator[Meter]:
-        """Report the meter's rate after the block, and the daemons' CPU time if they are known."""
+    def meter(self, figure: str, unit: Unit = "op/s") -> Iterator[Meter]:
+        """Report the meter's rate after the block."""
         self.settle()
         meter = Meter(self.pids)
         yield meter
+        self.report_rate(figure, meter, unit)
+
+    def report_rate(self, figure: str, meter: Meter, unit: Unit) -> None:
+        """Report a rate, and the daemons' CPU time if they are known."""
         self.report(figure, meter.done / meter.seconds / (1e6 if unit == "MB/s" else 1), unit)
         if self.pids:
             scale, cpu_unit = (1e9, "s/GB") if unit == "MB/s" else (1e6, "us/op")
@@ -361,6 +378,7 @@ def add_size_options(parser: argparse.ArgumentParser) -> None:
     add("--quick", action="store_true", help="use smaller files and shorter phases")
     add("--seconds", type=duration, metavar="S", help="duration of a phase (default: 6; quick: 2)")
     add("--files", type=positive, metavar="N", help="files in a batch (default: 5000; quick: 1000)")
+    add("--dataset", type=positive, metavar="N", help="files of data_loader (default: 4 batches)")
 
 
 def _parse_options(about: str, summaries: dict[str, str]) -> argparse.Namespace:
@@ -424,20 +442,29 @@ def _attempt(name: str, step: Callable[[], None], limit: float) -> bool:
 
 
 def main(
-    about: str, bench_type: type[AnyBench], workloads: Sequence[Callable[[AnyBench], None]]
+    about: str,
+    bench_type: type[AnyBench],
+    workloads: Sequence[Callable[[AnyBench], None]],
+    patience: int = 1,
 ) -> int:
-    """Run the workloads that the command line selects, in the given order. Return the status."""
+    """Run the workloads that the command line selects, in the given order. Return the status.
+
+    `patience` multiplies their time limit.
+    """
     options = _parse_options(about, {each.__name__: each.__doc__ or "" for each in workloads})
     steps = {each.__name__: each for each in workloads} | {worker.END_ROUND: bench_type.close}
+    files = options.files or (1000 if options.quick else 5000)
     settings = Settings(
         mount=os.path.abspath(options.mount),
         local=tempfile.mkdtemp(prefix="bench-"),
         pids=options.pids if options.pids and os.listdir(options.pids) else None,
         seconds=options.seconds or (2 if options.quick else 6),
-        files=options.files or (1000 if options.quick else 5000),
+        files=files,
         size=(256 if options.quick else 768) * MIB,
+        dataset=options.dataset or 4 * files,
     )
-    limit = max(60 if options.quick else 180, 30 * settings.seconds)
+    limit = max(60 if options.quick else 180, 30 * settings.seconds, settings.dataset / 100)
+    limit *= patience
     signal.signal(signal.SIGALRM, _time_out)
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
     status, bench = 0, None
