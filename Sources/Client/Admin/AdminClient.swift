@@ -262,13 +262,15 @@ package struct AdminClient: Sendable {
         try metadata.change(.operate(operation), deadline(cancellation)).refusal()
     }
 
-    /// Compares the replicas of each stored block of a file, and calls `body` with the result
-    /// (C18). Concurrent writes can make replicas differ, so such blocks are read again.
+    /// Compares the replicas of each stored block of the files, and calls `body` with the index of
+    /// the file and the result (C18). Concurrent writes can make replicas differ, so such blocks
+    /// are read again.
     package func verify(
-        _ file: OpenFile, _ cancellation: Cancellation? = nil,
-        _ body: (BlockCopies) -> Void
+        _ files: [OpenFile], _ cancellation: Cancellation? = nil,
+        _ body: (Int, BlockCopies) -> Void
     ) throws(FileError) {
-        try data.reader.compareCopies(of: file.node, deadline: { deadline(cancellation) }, body)
+        try data.reader.compareCopies(
+            of: files.map(\.node), deadline: { deadline(cancellation) }, body)
     }
 }
 

@@ -63,6 +63,7 @@ enum BlockAnswer<Content> {
     /// A server did not reply, or cannot serve the set now.
     case unavailable
 }
+extension BlockAnswer: Sendable where Content: Sendable {}
 
 final class BlockSource: Sendable {
     /// The shortest time that a live server gets for a read. It covers a hard disk's first reply,
@@ -123,34 +124,35 @@ final class BlockSource: Sendable {
 
     // MARK: Reads that wait
 
-    /// Sends the reads concurrently. Each tries every replica of its set once, or only `replica`.
-    /// `decode` receives the index of a read, and returns nil if its data is damaged.
+    /// Sends the reads concurrently. Each tries every replica of its set once, or only its own of
+    /// `replicas`. `decode` receives the index of a read, and returns nil if its data is damaged.
     /// Errors: accessDenied, interrupted, timedOut.
     func read<Content>(
-        _ reads: [BlockRead], from replica: DiskLocation? = nil, in session: ClientSession,
+        _ reads: [BlockRead], from replicas: [DiskLocation]? = nil, in session: ClientSession,
         _ deadline: Deadline, decode: (Int, [ReadReply]) -> Content?
     ) throws(FileError) -> [BlockAnswer<Content>] {
         let coded = reads.indices.filter { reads[$0].stripe != nil }
-        if coded.isEmpty { return try ask(reads, from: replica, in: session, deadline, decode) }
+        if coded.isEmpty { return try ask(reads, from: replicas, in: session, deadline, decode) }
         let plain = reads.indices.filter { reads[$0].stripe == nil }
+        let chosen = replicas.map { all in plain.map { all[$0] } }
         let found =
             try stripes.read(coded.map { reads[$0] }, in: session, deadline) {
                 decode(coded[$0], $1)
             }
-            + ask(plain.map { reads[$0] }, from: replica, in: session, deadline) {
+            + ask(plain.map { reads[$0] }, from: chosen, in: session, deadline) {
                 decode(plain[$0], $1)
             }
         return zip(coded + plain, found).sorted { $0.0 < $1.0 }.map(\.1)
     }
 
     private func ask<Content>(
-        _ reads: [BlockRead], from replica: DiskLocation?, in session: ClientSession,
+        _ reads: [BlockRead], from replicas: [DiskLocation]?, in session: ClientSession,
         _ deadline: Deadline, _ decode: (Int, [ReadReply]) -> Content?
     ) throws(FileError) -> [BlockAnswer<Content>] {
-        if replica == nil { prepareBackups(for: reads, deadline) }
+        if replicas == nil { prepareBackups(for: reads, deadline) }
         let views = reads.map { routes.view(of: $0.set) }
-        var untried = views.map { view in
-            (replica.map { [$0] } ?? view.map(routes.readers) ?? [])[...]
+        var untried = views.enumerated().map { index, view in
+            (replicas.map { [$0[index]] } ?? view.map(routes.readers) ?? [])[...]
         }
         var answers: [BlockAnswer<Content>] = views.map { $0 == nil ? .unavailable : .damaged }
         for (index, read) in reads.enumerated() where views[index]?.isDoubted == true {

@@ -38,11 +38,37 @@ package struct BlockCopies: Hashable, Sendable {
     }
 }
 
+/// What a comparison keeps of the content of a block.
+struct BlockSum: Sendable {
+    let checksum: Checksum
+    let length: Int
+
+    init(_ content: [UInt8]) { (checksum, length) = (Checksum(of: content), content.count) }
+}
+
 extension BlockSource {
     /// Unless the result `isFinal`, another attempt may find the copies alike.
     typealias Comparison = BlockAnswer<(copies: BlockCopies, isFinal: Bool)>
     /// Reads the block from one replica, or from wherever it can be had.
-    typealias ContentReader = (DiskLocation?) throws(FileError) -> BlockAnswer<[UInt8]>
+    typealias ContentReader = (DiskLocation?) throws(FileError) -> BlockAnswer<BlockSum>
+
+    /// The replicas that `compare` will ask for each read; none for a coded one.
+    func replicas(of reads: [BlockRead], without silent: SilentDisks, _ deadline: Deadline)
+        throws(FileError) -> [[DiskLocation]]
+    {
+        let sets = reads.filter { $0.stripe == nil && needsRoute($0) }.map(\.set)
+        try routes.refresh(Set(sets).sorted(), deadline)
+        return reads.map { read in
+            let view = read.stripe == nil ? routes.view(of: read.set) : nil
+            return view?.locations.filter { !silent.isSkipped($0, routes) } ?? []
+        }
+    }
+
+    /// Backups refuse a request without a current record number (C13).
+    private func needsRoute(_ read: BlockRead) -> Bool {
+        let known = route(of: read)
+        return known.view == nil || !known.mayUseBackups
+    }
 
     /// Makes one attempt for the block at `offset` of its file.
     func compare(
@@ -58,11 +84,7 @@ extension BlockSource {
             let isAwaited = silent.omit(from: found).copies.contains { $0.content == .unavailable }
             return .content((found, !isAwaited))
         }
-        // Backups refuse a request without a current record number (C13).
-        let known = route(of: read)
-        if isRepeated || known.view == nil || !known.mayUseBackups {
-            try routes.refresh([read.set], deadline)
-        }
+        if isRepeated || needsRoute(read) { try routes.refresh([read.set], deadline) }
         guard let view = routes.view(of: read.set) else { return .unavailable }
         for replica in view.locations {
             let answer = silent.isSkipped(replica, routes) ? .unavailable : try content(replica)
@@ -76,11 +98,11 @@ extension BlockSource {
 }
 
 extension BlockCopies {
-    fileprivate mutating func add(_ replica: DiskID, _ answer: BlockAnswer<[UInt8]>) {
-        if case .content(let bytes) = answer { length = bytes.count }
+    fileprivate mutating func add(_ replica: DiskID, _ answer: BlockAnswer<BlockSum>) {
+        if case .content(let sum) = answer { length = sum.length }
         let content: CopyContent =
             switch answer {
-            case .content(let bytes): .sound(Checksum(of: bytes))
+            case .content(let sum): .sound(sum.checksum)
             case .damaged: .damaged
             case .outdated, .fenced, .unavailable: .unavailable
             }
@@ -89,12 +111,10 @@ extension BlockCopies {
 
     /// `answer` is the block as a reader gets it, decoded if necessary.
     fileprivate mutating func add(
-        _ shards: [(DiskID, ShardFault?)], of answer: BlockAnswer<[UInt8]>
+        _ shards: [(DiskID, ShardFault?)], of answer: BlockAnswer<BlockSum>
     ) {
         var sound = CopyContent.sound(Checksum(of: []))
-        if case .content(let bytes) = answer {
-            (length, sound) = (bytes.count, .sound(Checksum(of: bytes)))
-        }
+        if case .content(let sum) = answer { (length, sound) = (sum.length, .sound(sum.checksum)) }
         if case .damaged = answer { isLost = true }
         copies = shards.map { disk, fault in
             Copy(

@@ -55,11 +55,11 @@ struct ChunkCopier: Sendable {
         old.backupFrom = nil
         if let first = SetRoutes.primary(of: sourceView), first.disk != primary.disk {
             // A backup of the source must be as current as the source's primary is now.
-            let answer = try replicas.ask(from, count: 0, at: place, source, from: first, deadline)
-            {
-                $0.last?.number
+            let target = ReplicaReader.Target(block: from, place: place, node: source)
+            let answers = try replicas.ask([target], count: 0, from: [first], deadline) {
+                $1.last?.number
             }
-            guard case .content(let number) = answer else { return 0 }
+            guard case .content(let number) = answers[0] else { return 0 }
             old.backupFrom = number
         }
         let request = CopyRequest(

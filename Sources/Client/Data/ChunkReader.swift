@@ -58,7 +58,7 @@ package final class ChunkReader: Sendable {
         var tag: CacheTag
     }
 
-    private let files: FileMetadata
+    let files: FileMetadata
     let replicas: ReplicaReader
     private let fetcher: BlockFetcher
     private let memory: ReadAheadMemory
@@ -162,6 +162,12 @@ package final class ChunkReader: Sendable {
     /// Starts fetches for the blocks that are not cached, buffered or in flight.
     package func fetch(_ blocks: [FileBlock], of node: OpenInode) {
         fetcher.fetch(blocks, of: node, .read)
+    }
+
+    /// The same for all blocks of small files, with one write to each server.
+    package func fetchTogether(_ nodes: [OpenInode]) {
+        guard let session = nodes.first?.session else { return }
+        fetcher.fetchTogether(nodes, upTo: .max, in: session)
     }
 
     /// Reads spans that were passed to `fetch`, each to its offset in `buffer`.

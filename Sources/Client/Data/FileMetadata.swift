@@ -62,12 +62,44 @@ package final class FileMetadata: Sendable {
         }
     }
 
+    /// Learns the first chains of layered files in one round trip.
+    package func resolveTogether(_ nodes: [OpenInode], _ deadline: Deadline) {
+        let first = FileBlock(at: 0)
+        let unknown = nodes.filter { node in
+            node.inspect { $0.size > 0 && $0.map.isLayered && $0.map.source(of: first) == .unknown }
+                && !grants.mayHaveJournaled(node.inode)
+        }
+        guard let session = metadata.masters.liveSession else { return }
+        let versions = unknown.map { $0.inspect { $0.map.layers.version } }
+        do throws(FileError) {
+            let chains = try metadata.masters.askTogether(
+                unknown.map { Query.chain($0.inode, index: 0) }, in: session, { deadline })
+            for (index, node) in unknown.enumerated() {
+                guard case .success(let chain) = chains[index] else { continue }
+                _ = try resolve(first, of: node, in: chain, version: versions[index], deadline)
+            }
+        } catch {
+            // The reader of such a file repeats the query, and reports the error.
+            clientLog.debug("cannot locate files in advance: \(error)")
+        }
+    }
+
     /// Learns the chain of a block's chunk, and returns the block's source.
     private func resolve(
         _ block: FileBlock, of node: OpenInode, _ deadline: Deadline
     ) throws(FileError) -> FileMap.Source {
-        let (version, index) = (node.inspect { $0.map.layers.version }, block.chunk)
-        var chain = try layers.chain(of: node.inode, index: index, deadline)
+        let version = node.inspect { $0.map.layers.version }
+        let chain = try layers.chain(of: node.inode, index: block.chunk, deadline)
+        return try resolve(block, of: node, in: chain, version: version, deadline)
+    }
+
+    /// `version` is that of the file's layers before the query for the chain.
+    private func resolve(
+        _ block: FileBlock, of node: OpenInode, in reported: ChunkChain, version: UInt64,
+        _ deadline: Deadline
+    ) throws(FileError) -> FileMap.Source {
+        let index = block.chunk
+        var chain = reported
         var stored: [[UInt32]] = []
         let mayGuess = node.inspect {
             $0.map.layers.mayGuess && !$0.attributes.flags.contains(.sparse)

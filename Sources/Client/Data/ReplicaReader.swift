@@ -1,4 +1,4 @@
-// Synchronous reads of one block of an open file. They follow changes of the file and of its sets.
+// Synchronous reads of blocks of open files. They follow changes of the files and of their sets.
 //
 // Invariant: `readFromAnyReplica` fails only if all replicas of the block are damaged (C17), or
 // if its deadline ends.
@@ -13,6 +13,12 @@ import Wire
 
 /// Reads from individual replicas and verifies their checksums.
 struct ReplicaReader: Sendable {
+    /// A block of a file, and where it is stored.
+    struct Target: Sendable {
+        let block: FileBlock
+        let place: BlockPlace
+        let node: OpenInode
+    }
     /// The number of attempts for a block whose replicas differ or are unavailable.
     private static let tries = 10
 
@@ -28,7 +34,7 @@ struct ReplicaReader: Sendable {
         _ block: FileBlock, of node: OpenInode, _ deadline: Deadline
     ) throws(FileError) -> [UInt8]? {
         try retrying(block, of: node, deadline) { (place) throws(FileError) in
-            try content(of: block, at: place, node, deadline)
+            try contents(of: [Target(block: block, place: place, node: node)], deadline) { $0 }[0]
         }
     }
 
@@ -69,21 +75,27 @@ struct ReplicaReader: Sendable {
         }
     }
 
-    private func content(
-        of block: FileBlock, at place: BlockPlace, _ node: OpenInode,
-        from replica: DiskLocation? = nil, _ deadline: Deadline
-    ) throws(FileError) -> BlockAnswer<[UInt8]> {
-        let size = node.size
-        var isMissing = false
-        let answer = try ask(block, count: 1, at: place, node, from: replica, deadline) { replies in
-            let pieces = replies.flatMap(\.pieces)
-            isMissing = pieces.isEmpty
-            node.note { $0.validity.noteReply(pieces, of: 1) }
-            return assemble(place.clip(pieces), block, size: size, of: node)
+    /// Reads blocks concurrently. `keep` receives the content of each.
+    private func contents<Content>(
+        of targets: [Target], from replicas: [DiskLocation]? = nil, _ deadline: Deadline,
+        keep: ([UInt8]) -> Content
+    ) throws(FileError) -> [BlockAnswer<Content>] {
+        let sizes = targets.map(\.node.size)
+        var isMissing = targets.map { _ in false }
+        var answers = try ask(targets, count: 1, from: replicas, deadline) {
+            (index, replies) -> Content? in
+            let (target, pieces) = (targets[index], replies.flatMap(\.pieces))
+            isMissing[index] = pieces.isEmpty
+            target.node.note { $0.validity.noteReply(pieces, of: 1) }
+            let own = target.place.clip(pieces)
+            return assemble(own, target.block, size: sizes[index], of: target.node).map(keep)
         }
-        guard isMissing, place.isChained else { return answer }
-        forgetChain(at: place, block, of: node)
-        return .outdated
+        for (index, target) in targets.enumerated() where isMissing[index] && target.place.isChained
+        {
+            forgetChain(at: target.place, target.block, of: target.node)
+            answers[index] = .outdated
+        }
+        return answers
     }
 
     /// A layer lacks a block that it should have, or refuses the request for it.
@@ -92,17 +104,19 @@ struct ReplicaReader: Sendable {
         node.note { $0.forgetChain(of: block.chunk) }
     }
 
-    /// Like `BlockSource.read`. The file also records how current the replica is.
+    /// Like `BlockSource.read`. Each file also records how current its replica is.
     func ask<Content>(
-        _ block: FileBlock, count: Int, at place: BlockPlace, _ node: OpenInode,
-        from replica: DiskLocation? = nil, _ deadline: Deadline, decode: ([ReadReply]) -> Content?
-    ) throws(FileError) -> BlockAnswer<Content> {
-        let read = node.read(of: block, count: count, at: place)
-        return try source.read([read], from: replica, in: node.session, deadline) { _, replies in
-            let (content, number) = (decode(replies), replies[replies.count - 1].number)
-            node.note { $0.reads.replicas.observe(place.set, number: number) }
+        _ targets: [Target], count: Int, from replicas: [DiskLocation]? = nil, _ deadline: Deadline,
+        decode: (Int, [ReadReply]) -> Content?
+    ) throws(FileError) -> [BlockAnswer<Content>] {
+        guard let session = targets.first?.node.session else { return [] }
+        let reads = targets.map { $0.node.read(of: $0.block, count: count, at: $0.place) }
+        return try source.read(reads, from: replicas, in: session, deadline) { index, replies in
+            let (content, number) = (decode(index, replies), replies[replies.count - 1].number)
+            let set = targets[index].place.set
+            targets[index].node.note { $0.reads.replicas.observe(set, number: number) }
             return content
-        }[0]
+        }
     }
 
     /// Assembles the bytes of a block from offset `start`. Returns false if a checksum is wrong.
@@ -154,9 +168,9 @@ struct ReplicaReader: Sendable {
             guard case .at(let place) = top else { return nil }
             let found: [UInt32]? = try retrying(first, of: node, deadline) {
                 (place) throws(FileError) in
-                try ask(first, count: 0, at: place, node, deadline) {
-                    $0.last.flatMap(BlockMap.init)?.stored
-                }
+                try ask([Target(block: first, place: place, node: node)], count: 0, deadline) {
+                    $1.last.flatMap(BlockMap.init)?.stored
+                }[0]
             }
             guard let found else { continue }
             // The chunk may have been frozen and deleted, so only the masters confirm that it is
@@ -172,18 +186,43 @@ struct ReplicaReader: Sendable {
         }
     }
 
-    /// Reads every replica of a block. Returns nil for a hole.
-    func copies(
-        of block: FileBlock, of node: OpenInode, _ deadline: Deadline
-    ) throws(FileError) -> BlockCopies? {
-        let found = try compare(block, of: node, deadline)
-        found.map(silent.note)
-        return found
+    /// Reads every replica of the blocks, at first in one round trip. Nil stands for a block that
+    /// has become a hole.
+    func copies(of targets: [Target], _ deadline: @escaping @Sendable () -> Deadline)
+        throws(FileError) -> [BlockCopies?]
+    {
+        let reads = targets.map { $0.node.read(of: $0.block, at: $0.place) }
+        let calls = try source.replicas(of: reads, without: silent, deadline()).enumerated()
+            .flatMap { index, replicas in replicas.map { (index: index, replica: $0) } }
+        let answers = try contents(
+            of: calls.map { targets[$0.index] }, from: calls.map(\.replica), deadline(),
+            keep: BlockSum.init)
+        var known = targets.map { _ in [DiskID: BlockAnswer<BlockSum>]() }
+        for (call, answer) in zip(calls, answers) {
+            switch answer {
+            case .content, .damaged: known[call.index][call.replica.disk] = answer
+            case .outdated, .fenced, .unavailable: break
+            }
+        }
+        // A coded block needs requests of its own.
+        let results = inParallel(
+            Array(zip(targets, known)), threads: known.count(where: \.isEmpty) / 8
+        ) {
+            target, answers in
+            Result { () throws(FileError) -> BlockCopies? in
+                let found = try compare(target, answers, deadline())
+                found.map(silent.note)
+                return found
+            }
+        }
+        return try results.map { (result) throws(FileError) in try result.get() }
     }
 
+    /// The `known` answers belong to the first attempt.
     private func compare(
-        _ block: FileBlock, of node: OpenInode, _ deadline: Deadline
+        _ target: Target, _ known: [DiskID: BlockAnswer<BlockSum>], _ deadline: Deadline
     ) throws(FileError) -> BlockCopies? {
+        let (block, node) = (target.block, target.node)
         var last: BlockCopies?
         for attempt in 0..<Self.tries {
             if attempt > 0 { try deadline.pause(Limits.replicaRetry) }
@@ -193,8 +232,14 @@ struct ReplicaReader: Sendable {
             let answer = try source.compare(
                 node.read(of: block, at: place), at: block.offset, without: silent,
                 isRepeated: attempt > 0, in: node.session, deadline
-            ) { (replica) throws(FileError) in
-                try content(of: block, at: place, node, from: replica, deadline)
+            ) { (replica) throws(FileError) -> BlockAnswer<BlockSum> in
+                if attempt == 0, place == target.place, let replica, let sum = known[replica.disk] {
+                    return sum
+                }
+                return try contents(
+                    of: [Target(block: block, place: place, node: node)],
+                    from: replica.map { [$0] },
+                    deadline, keep: BlockSum.init)[0]
             }
             if case .outdated = answer { forgetChain(at: place, block, of: node) }
             guard case .content(let (copies, isFinal)) = answer else { continue }

@@ -7,6 +7,8 @@ package import ClientSessions
 extension ChunkReader {
     /// The number of chunks examined for one file (64 GiB). The rest counts as fully stored.
     private static let countedChunks: UInt64 = 1_024
+    /// The blocks whose copies are read in one round trip.
+    private static let comparedBlocks = 64
     /// A block of zeros compresses to fewer bytes than this.
     private static let storedZeros: UInt32 = 1_024
 
@@ -57,12 +59,29 @@ extension ChunkReader {
         return content?.allSatisfy { $0 == 0 } ?? false
     }
 
-    /// Reads every copy of each stored block. `deadline` returns that for one block.
+    /// Reads every copy of each stored block of the files. `body` also receives the index of the
+    /// file. `deadline` returns that for one round of reads.
     package func compareCopies(
-        of node: OpenInode, deadline: () -> Deadline, _ body: (BlockCopies) -> Void
+        of nodes: [OpenInode], deadline: @escaping @Sendable () -> Deadline,
+        _ body: (Int, BlockCopies) -> Void
     ) throws(FileError) {
-        for offset in stride(from: 0, to: node.size, by: Limits.block) {
-            try replicas.copies(of: FileBlock(at: offset), of: node, deadline()).map(body)
+        files.resolveTogether(nodes, deadline())
+        var round: [(file: Int, block: ReplicaReader.Target)] = []
+        func compare() throws(FileError) {
+            let found = try replicas.copies(of: round.map(\.block), deadline)
+            for case (let item, let copies?) in zip(round, found) { body(item.file, copies) }
+            round = []
         }
+        for (index, node) in nodes.enumerated() {
+            for offset in stride(from: 0, to: node.size, by: Limits.block) {
+                let block = FileBlock(at: offset)
+                guard case .at(let place) = try files.source(of: block, in: node, deadline()) else {
+                    continue
+                }
+                round.append((index, .init(block: block, place: place, node: node)))
+                if round.count == Self.comparedBlocks { try compare() }
+            }
+        }
+        try compare()
     }
 }

@@ -43,29 +43,14 @@ extension Publisher {
                 last.kind == .file
             else { return (trail, nil) }
             do throws(FileError) {
-                (file, trail[path.count].attributes) = try finishOpen(
-                    of: last.inode, file, cancellation)
+                (file, trail[path.count].attributes) = try client.finishOpen(
+                    of: last.inode, file, Self.reading, cancellation)
                 return (trail, file)
             } catch {
                 // The query could not open the file, and it was removed before the second request.
                 guard error == .stale else { throw error }
                 try deadline.check()
             }
-        }
-    }
-
-    /// Checks the handle that a description has brought, or opens the file if there is none.
-    private func finishOpen(of inode: InodeID, _ file: OpenFile?, _ cancellation: Cancellation?)
-        throws(FileError) -> (OpenFile, Attributes)
-    {
-        guard let file else { return try client.open(inode, options: Self.reading, cancellation) }
-        do throws(FileError) {
-            let shown = client.attributes(of: file)
-            try client.admit(file, shown, cancellation)
-            return (file, shown)
-        } catch {
-            client.release(file)
-            throw error
         }
     }
 
@@ -106,23 +91,8 @@ extension Publisher {
                     return (reply, nil)
                 }
                 let version = FileVersion(last.attributes, layout, session, epoch: epoch)
-                return (reply, adopt(version, since: mark))
+                return (reply, client.adopt(version, Self.reading, since: mark))
             }
-        }
-    }
-
-    /// Makes the handle of a file that the leader has opened. Closes the file instead if this
-    /// client has learned of a newer state since `mark`, or a session has ended.
-    private func adopt(_ version: FileVersion, since mark: OpenTable.Mark) -> OpenFile? {
-        let (file, session) = (version.attributes, version.session)
-        return client.table.keeping(file.inode) { () -> OpenFile? in
-            guard !client.table.isOutdated(file, since: mark), !session.isDead,
-                client.table.node(file.inode)?.session.isDead != true
-            else {
-                metadata.close(file.inode, in: session)
-                return nil
-            }
-            return client.makeHandle(version, .leader(lacksCapability: false), Self.reading).0
         }
     }
 

@@ -138,6 +138,19 @@ package final class MetadataClient: Sendable {
         return reply
     }
 
+    /// Makes independent changes in shared round trips. The client must have no journal.
+    package func changeTogether(_ changes: [Change], _ deadline: () -> Deadline) throws(FileError)
+        -> [Result<Outcome, FileError>]
+    {
+        zip(changes, try masters.sendTogether(changes, deadline)).map { change, reply in
+            Result { () throws(FileError) -> Outcome in
+                let outcome = try reply.get().annotatedOutcome().outcome
+                if grants.writeLeases.isUsed { grants.quotas.note(change, outcome) }
+                return outcome
+            }
+        }
+    }
+
     /// Ends one open at the leader. Never blocks.
     package func close(_ inode: InodeID, in session: ClientSession, isUrgent: Bool = false) {
         grants.leases.close(inode, in: session, isUrgent: isUrgent)

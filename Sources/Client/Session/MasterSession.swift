@@ -186,21 +186,35 @@ package final class MasterSession: Sendable {
             try prepare()
             let number = try session.window.wait(deadline) { $0.take() }
             defer { session.window.update { $0.finish(number) } }
-            let request = MetadataRequest(
-                session: session.id, number: number,
-                firstIncomplete: session.window.withLock { $0.first }, change: change,
-                author: change.hasAuthor ? author?() : nil)
             let sent = BootClock.now()
-            let (reply, isRepeated) = try exchange(request, deadline)
-            switch reply {
-            case .outcome(.sessionDead):
-                session.die()
-                if wanted != nil || isRepeated { throw .io }
-            case .outcome(.forgotten): throw .io
-            default:
-                session.live(at: sent)
-                return reply
-            }
+            let (reply, isRepeated) = try exchange(
+                request(change, number: number, in: session), deadline)
+            if try accept(reply, to: session, sentAt: sent) { return reply }
+            if wanted != nil || isRepeated { throw .io }
+        }
+    }
+
+    func request(_ change: Change, number: RequestNumber, in session: ClientSession)
+        -> MetadataRequest
+    {
+        MetadataRequest(
+            session: session.id, number: number,
+            firstIncomplete: session.window.withLock { $0.first }, change: change,
+            author: change.hasAuthor ? author?() : nil)
+    }
+
+    /// Takes the reply to a change. Returns false if the session has ended.
+    func accept(_ reply: MetadataReply, to session: ClientSession, sentAt sent: Instant)
+        throws(FileError) -> Bool
+    {
+        switch reply {
+        case .outcome(.sessionDead):
+            session.die()
+            return false
+        case .outcome(.forgotten): throw .io
+        default:
+            session.live(at: sent)
+            return true
         }
     }
 
@@ -330,7 +344,7 @@ package final class MasterSession: Sendable {
 extension MasterSession {
     /// Retries a request until a leader replies. `isRepeated`: an earlier attempt may have been
     /// executed.
-    private func exchange(
+    func exchange(
         _ request: MetadataRequest, _ deadline: Deadline
     ) throws(FileError) -> (reply: MetadataReply, isRepeated: Bool) {
         let frame = request.frame()
@@ -395,6 +409,36 @@ extension MasterSession {
             case .outcome(.failed(let error)): throw error
             default: return (reply, isRepeated)
             }
+        }
+    }
+
+    /// Makes one attempt at each request, all in one write. Nil stands for a missing reply.
+    func attempt(_ requests: [MetadataRequest], _ deadline: Deadline) throws(FileError)
+        -> [MetadataReply?]
+    {
+        try deadline.check()
+        guard let path = state.withLock({ $0.path }),
+            path.connection.version >= Release.current.version
+                || !requests.contains(where: \.needsUpgrade)
+        else { return requests.map { _ in nil } }
+        let (timeout, isOutdated) = (deadline.bounded(Limits.requestTimeout), mayBeOutdated(path))
+        let replies = Monitor((frames: requests.map { _ in Frame?.none }, open: requests.count))
+        for (index, request) in requests.enumerated() {
+            path.connection.start(
+                path.address((isOutdated ? request.withoutAuthors : request).frame()),
+                timeout: timeout, isUrgent: index == requests.count - 1, isLast: { _ in true },
+                receive: { result in
+                    let isLast = replies.withLock { replies -> Bool in
+                        replies.frames[index] = try? result.get()
+                        replies.open -= 1
+                        return replies.open == 0
+                    }
+                    if isLast { replies.wakeAll() }
+                })
+        }
+        let frames = try replies.wait(deadline) { $0.open == 0 ? $0.frames : nil }
+        return zip(requests, frames).map { request, frame in
+            frame.flatMap { try? decode($0, in: request.session) }
         }
     }
 

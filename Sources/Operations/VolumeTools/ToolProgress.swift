@@ -57,8 +57,8 @@ private final class FirstFailure: Sendable {
     let error = Locked<(any Error)?>(nil)
 }
 
-/// Maps items on several threads, so that the masters commit many requests together. After an
-/// error, no further item starts.
+/// Maps items on several threads, so that their round trips overlap. After an error, no
+/// further item starts.
 @discardableResult package func concurrently<Item: Sendable, Value: Sendable>(
     _ items: [Item], threads: Int = 16, _ body: @escaping @Sendable (Item) throws -> Value
 ) throws -> [Value] {
@@ -80,6 +80,24 @@ private final class FirstFailure: Sendable {
 extension Array {
     package func batches(of size: Int) -> [[Element]] {
         stride(from: 0, to: count, by: size).map { Array(self[$0..<Swift.min($0 + size, count)]) }
+    }
+
+    /// Divides the elements among `threads`. A batch ends at `count` elements, or once their
+    /// weights reach `limit`.
+    package func batches(
+        for threads: Int, count: Int, limit: Int, weight: (Element) -> Int
+    ) -> [[Element]] {
+        let count = Swift.min(count, (self.count + threads - 1) / threads)
+        var (batches, load) = ([[Element]](), limit)
+        for element in self {
+            if load >= limit || batches.last?.count == count {
+                batches.append([])
+                load = 0
+            }
+            batches[batches.count - 1].append(element)
+            load += weight(element)
+        }
+        return batches
     }
 
     /// Groups the elements by a key, in ascending order of the keys.

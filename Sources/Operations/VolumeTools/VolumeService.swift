@@ -46,6 +46,11 @@ package struct VolumeService: Sendable {
         try attempt(what) { () throws(FileError) in try fileSystem.ask(query, cancellation) }
     }
 
+    /// Sends queries in shared round trips.
+    func ask<Reply>(_ queries: [Query<Reply>]) throws -> [Reply] {
+        try fileSystem.askTogether(queries, cancellation).map { try $0.get() }
+    }
+
     package func isUpgraded() throws(FileError) -> Bool { try fileSystem.isUpgraded(cancellation) }
 
     private func listing(_ query: VolumeQuery) throws(MartletError) -> (Listing, next: VolumeID?) {
@@ -324,6 +329,24 @@ package struct VolumeService: Sendable {
         try perform(.hold(snapshot.id, tag: tag, isHeld: isHeld), "snapshot '\(snapshot.name)'")
     }
 
+    /// Makes independent changes in shared round trips. After an error, no further batch starts.
+    @discardableResult func apply(_ changes: [Change], _ progress: ToolProgress? = nil) throws
+        -> [Outcome]
+    {
+        try changes.batches(of: MasterSession.batchLength).flatMap { batch in
+            let outcomes = try fileSystem.applyTogether(batch).map { try $0.get() }
+            progress?.add(objects: batch.count)
+            return outcomes
+        }
+    }
+
+    /// Clears the immutable and append-only flags of the objects that have any.
+    package func clearFlags(of objects: [Attributes]) throws {
+        var plain = AttributeChanges()
+        plain.flags = []
+        try apply(objects.filter(\.isFlagged).map { .setAttributes($0.inode, plain) })
+    }
+
     /// Sends items in full batches, several at a time. All targets must be in one volume. Returns
     /// the inode that each item has created or changed.
     @discardableResult func clone(_ items: [CloneItem], _ progress: ToolProgress) throws
@@ -352,13 +375,29 @@ extension FileSystem {
             throw error
         }
     }
+}
 
-    /// Clears the immutable and append-only flags, if the inode has any.
-    package func clearFlags(of object: Attributes) throws(FileError) {
-        guard object.isFlagged else { return }
-        var changes = AttributeChanges()
-        changes.flags = []
-        _ = try setAttributes(object.inode, changes, size: nil)
+extension Outcome {
+    /// The object that a change has created or changed.
+    var object: Attributes {
+        get throws(FileError) {
+            switch self {
+            case .entry(let attributes), .created(let attributes, _): attributes
+            default: throw .io
+            }
+        }
+    }
+}
+
+extension Change {
+    static func unlink(at place: NamePlace) -> Change {
+        .unlink(parent: place.parent, name: place.name)
+    }
+    static func removeDirectory(at place: NamePlace) -> Change {
+        .removeDirectory(parent: place.parent, name: place.name)
+    }
+    static func link(_ inode: InodeID, at place: NamePlace) -> Change {
+        .link(inode, parent: place.parent, name: place.name)
     }
 }
 

@@ -174,7 +174,7 @@ struct VolumeStore {
         let (parent, name) = (directory.inode, VolumeDirectory.incoming)
         guard let clone = try fileSystem.find(name, in: parent) else { return false }
         // An immutable directory cannot be renamed.
-        try fileSystem.clearFlags(of: clone)
+        try service.clearFlags(of: [clone])
         try fileSystem.rename(parent, name, parent, VolumeDirectory.data, flags: .noReplace)
         return true
     }

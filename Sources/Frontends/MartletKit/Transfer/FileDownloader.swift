@@ -9,6 +9,7 @@
 
 import Base
 import Client
+import ClientData
 import ClientSessions
 import Glibc
 import Platform
@@ -33,8 +34,8 @@ struct FileDownloader: Sendable {
     let options: TransferOptions
     let progress: TransferProgress
 
-    func source(_ job: DownloadJob) -> CellObject {
-        CellObject(job.attributes.inode, job.remote, caller, progress)
+    func source(_ job: DownloadJob, handle: OpenFile? = nil) -> CellObject {
+        CellObject(job.attributes.inode, job.remote, handle: handle, caller, progress)
     }
 
     func properties(of job: DownloadJob) throws(MartletError) -> Properties {
@@ -59,13 +60,12 @@ struct FileDownloader: Sendable {
     private func copyOnce(_ jobs: [DownloadJob], _ buffer: UnsafeMutableRawBufferPointer)
         -> [DownloadJob]
     {
-        if jobs.count > 1, !options.update {
-            caller.fileSystem.prefetch(files: jobs.map(\.attributes.inode))
-        }
-        let sources = ask(jobs) { (job) throws(MartletError) in try properties(of: job) }
+        let sources = prefetch(jobs)
+        let found = ask(jobs) { (job) throws(MartletError) in try properties(of: job) }
         var staged: [Staged] = []
         var last: (path: LocalPath, directory: LocalObject)?
-        for (job, properties) in zip(jobs, sources) {
+        for (job, (source, properties)) in zip(jobs, zip(sources, found)) {
+            defer { source.close() }
             progress.run(job.remote) { () throws(MartletError) in
                 let path = job.local.directory
                 let directory =
@@ -73,7 +73,7 @@ struct FileDownloader: Sendable {
                         try path.openDirectory()
                     }
                 last = (path, directory)
-                if let copy = try stage(job, try properties.get(), in: directory, buffer) {
+                if let copy = try stage(job, source, try properties.get(), in: directory, buffer) {
                     staged.append(copy)
                 }
             }
@@ -102,13 +102,29 @@ struct FileDownloader: Sendable {
         return changed
     }
 
+    /// Starts to fetch the small files of a batch, and returns the sources. A file without cached
+    /// metadata must be opened for that.
+    private func prefetch(_ jobs: [DownloadJob]) -> [CellObject] {
+        guard jobs.count > 1, !options.update else { return jobs.map { source($0) } }
+        let (fileSystem, inodes) = (caller.fileSystem, jobs.map(\.attributes.inode))
+        let others = inodes.indices.filter { !fileSystem.isCached(file: inodes[$0]) }
+        let opened = fileSystem.openTogether(others.map { inodes[$0] }, progress.cancellation)
+        var handles = [OpenFile?](repeating: nil, count: jobs.count)
+        // The read of a file repeats a failed open, and reports its error.
+        for case (let index, .success(let file)) in zip(others, opened) { handles[index] = file }
+        fileSystem.prefetch(files: inodes)
+        fileSystem.prefetchTogether(handles.compactMap { $0 }, progress.cancellation)
+        return zip(jobs, handles).map { source($0, handle: $1) }
+    }
+
     /// Asks one question about each source. Without a lease on their directory, each question is a
     /// request, so they are sent side by side.
     private func ask<Value: Sendable>(
         _ jobs: [DownloadJob],
         _ question: @escaping @Sendable (DownloadJob) throws(MartletError) -> Value
     ) -> [Result<Value, MartletError>] {
-        inParallel(jobs, threads: jobs.count / 4) { job in
+        let requests = jobs.count { !caller.fileSystem.isCached(file: $0.attributes.inode) }
+        return inParallel(jobs, threads: requests / 4) { job in
             Result { () throws(MartletError) in try question(job) }
         }
     }
@@ -127,10 +143,10 @@ struct FileDownloader: Sendable {
 
     /// Writes the content under a temporary name. Returns nil if the existing copy is up to date.
     private func stage(
-        _ job: DownloadJob, _ properties: Properties, in directory: LocalObject,
+        _ job: DownloadJob, _ source: CellObject, _ properties: Properties,
+        in directory: LocalObject,
         _ buffer: UnsafeMutableRawBufferPointer
     ) throws(MartletError) -> Staged? {
-        let source = source(job)
         if let old = try existing(job, in: directory),
             options.maySkip(job.attributes, old, isTop: job.isTop),
             let target = try? directory.open(
@@ -144,10 +160,12 @@ struct FileDownloader: Sendable {
         }
         let writer = LocalWriter(job.local, in: directory)
         let file = try writer.makeFile()
+        var endsInHole = false
         let whole = try read(source, buffer) { (bytes, offset) throws(MartletError) in
             try Self.writeSparse(bytes, at: offset, file)
+            endsInHole = Self.isZero(bytes, page: (bytes.count - 1) / Limits.page * Limits.page)
         }
-        try file.check(ftruncate(file.file, off_t(whole.length)))
+        if endsInHole { try file.check(ftruncate(file.file, off_t(whole.length))) }
         if options.verify { try file.verify([whole], buffer) }
         try file.apply(properties, over: try file.properties(), progress)
         return Staged(job: job, writer: writer, file: file, size: whole.length)

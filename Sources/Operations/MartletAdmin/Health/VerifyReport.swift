@@ -36,9 +36,9 @@ package struct VerifyReport: Report {
         var lost: [(inode: InodeID, path: String)] = []
     }
 
-    /// The files that one thread opens together. One query for a set then serves all of them.
-    private static let batch = 16
-    private static let threads = 16
+    /// The files and the bytes that one thread reads together.
+    private static let batch = (files: 64, bytes: 4 << 20)
+    private static let threads = 8
 
     private var total = Tally()
     private var problems: [[Problem]] { total.problems }
@@ -51,10 +51,9 @@ package struct VerifyReport: Report {
         let lost = Dictionary(known.failing.map { ($0.inode, $0) }) { $1 }
         progress.begin("verifying")
         try Self.forEachGroup(in: paths, admin) { files in
-            // Large files get a thread each.
-            let large = files.filter { $0.attributes.size > Limits.block }
-            let small = files.filter { $0.attributes.size <= Limits.block }
-            let batches = large.map { [$0] } + small.batches(of: Self.batch)
+            let batches = files.batches(
+                for: Self.threads, count: Self.batch.files, limit: Self.batch.bytes
+            ) { Int($0.attributes.size) }
             let tallies = try concurrently(batches, threads: Self.threads) {
                 try Self.verify($0, admin, overview, lost, progress)
             }
@@ -90,31 +89,34 @@ package struct VerifyReport: Report {
     private static func forEachGroup(
         in paths: [RemotePath], _ admin: Admin, _ body: ([File]) throws -> Void
     ) throws {
-        var (directories, files): ([File], [File]) = ([], [])
+        var files: [File] = []
+        // The paths of the directories that have unread entries.
+        var directories: [InodeID: String] = [:]
         // Files with several links are read once.
         var seen: Set<InodeID> = []
-        func add(_ attributes: Attributes, _ path: String) {
-            if attributes.kind == .directory { directories.append((attributes, path)) }
-            if attributes.kind == .file,
-                attributes.links <= 1 || seen.insert(attributes.inode).inserted
-            {
-                files.append((attributes, path))
+        func add(_ attributes: Attributes, _ path: String) throws {
+            if attributes.kind == .directory {
+                directories[attributes.inode] = path.hasSuffix("/") ? path : path + "/"
             }
+            guard attributes.kind == .file,
+                attributes.links <= 1 || seen.insert(attributes.inode).inserted
+            else { return }
+            files.append((attributes, path))
+            if files.count == batch.files * threads * 8 { try body(exchange(&files, with: [])) }
         }
         for path in paths {
-            add(try admin.resolve(path, followLast: path.meansDirectory), path.text)
-        }
-        while let (directory, path) = directories.popLast() {
-            let prefix = path.hasSuffix("/") ? path : path + "/"
-            try attempt(path) { () throws(FileError) in
-                try admin.fileSystem.forEachEntry(of: directory.inode) { entry in
-                    guard let attributes = entry.attributes else { return }
-                    add(attributes, prefix + entry.name.name)
+            let top = try admin.resolve(path, followLast: path.meansDirectory)
+            try add(top, path.text)
+            guard top.kind == .directory else { continue }
+            let walk = try TreeWalk(below: top.inode, VolumeService(admin.fileSystem))
+            var finished: [InodeID] = []
+            while let entries = try describing(path.text, { try walk.next { finished.append($0) } })
+            {
+                for entry in entries {
+                    let prefix = directories[entry.place.parent] ?? "…/"
+                    try add(entry.attributes, prefix + entry.place.name.name)
                 }
-            }
-            guard files.count >= batch * threads * 4 else { continue }
-            for group in exchange(&files, with: []).batches(of: batch * threads * 16) {
-                try body(group)
+                for directory in exchange(&finished, with: []) { directories[directory] = nil }
             }
         }
         try body(files)
@@ -126,37 +128,33 @@ package struct VerifyReport: Report {
         _ progress: ToolProgress
     ) throws(MartletError) -> Tally {
         var tally = Tally(files: UInt64(files.count))
-        var opened: [(file: OpenFile, path: String)] = []
-        defer { for (file, _) in opened { admin.fileSystem.release(file) } }
-        for (file, path) in files {
-            if lost[file.inode] != nil {
-                tally.lost.append((file.inode, path))
-                continue
-            }
-            do throws(FileError) {
-                let options = OpenOptions(read: true)
-                opened.append((try admin.fileSystem.open(file.inode, options: options).0, path))
-            } catch {
-                // The file may have been removed since it was listed.
-                guard error == .stale else { throw MartletError(file: error, path) }
-                tally.files -= 1
-            }
-        }
+        tally.lost = files.filter { lost[$0.attributes.inode] != nil }
+            .map { ($0.attributes.inode, $0.path) }
+        let wanted = files.filter { lost[$0.attributes.inode] == nil }
         let cancellation = Cancellation { progress.state.isInterrupted }
-        for (file, path) in opened {
-            try progress.check()
-            var found: [Problem] = []
-            try attempt(path) { () throws(FileError) in
-                try admin.fileSystem.admin.verify(file, cancellation) { block in
-                    tally.blocks += 1
-                    tally.copies += UInt64(block.copies.count)
-                    progress.add(bytes: block.length)
-                    if !block.areAlike { found += problems(block, path, overview) }
-                }
+        let results = admin.fileSystem.openTogether(wanted.map(\.attributes.inode))
+        defer { for case .success(let file) in results { admin.fileSystem.release(file) } }
+        var opened: [(file: OpenFile, path: String)] = []
+        for (file, result) in zip(wanted, results) {
+            switch result {
+            case .success(let handle): opened.append((handle, file.path))
+            // The file may have been removed since it was listed.
+            case .failure(.stale): tally.files -= 1
+            case .failure(let error): throw MartletError(file: error, file.path)
             }
-            if !found.isEmpty { tally.problems.append(found) }
-            progress.add(objects: 1)
         }
+        try progress.check()
+        var found = opened.map { _ in [Problem]() }
+        try attempt(abridged(opened.map(\.path))) { () throws(FileError) in
+            try admin.fileSystem.admin.verify(opened.map(\.file), cancellation) { index, block in
+                tally.blocks += 1
+                tally.copies += UInt64(block.copies.count)
+                progress.add(bytes: block.length)
+                if !block.areAlike { found[index] += problems(block, opened[index].path, overview) }
+            }
+        }
+        tally.problems = found.filter { !$0.isEmpty }
+        progress.add(objects: opened.count)
         return tally
     }
 

@@ -120,7 +120,7 @@ package struct VolumeDestruction {
             try service.perform(.mirror(volume.volume.id, nil), volume.path.name)
         }
         let files = service.fileSystem
-        try files.clearFlags(of: files.attributes(top.volume.root))
+        try service.clearFlags(of: [files.attributes(top.volume.root)])
         var closed = AttributeChanges()
         (closed.user, closed.mode) = (0, 0)
         _ = try files.setAttributes(top.volume.root, closed, size: nil)
@@ -203,7 +203,7 @@ extension VolumeService {
     /// Removes the files for good. The masters purge the deleted ones in the background.
     package func discardFiles(of volume: VolumeStatus, _ progress: ToolProgress) throws {
         try configure(volume) { $0.keepDeletedSeconds = 0 }
-        try fileSystem.clearFlags(of: fileSystem.attributes(volume.volume.root))
+        try clearFlags(of: [fileSystem.attributes(volume.volume.root)])
         try empty(volume.volume.root, progress)
     }
 

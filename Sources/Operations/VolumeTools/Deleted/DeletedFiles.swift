@@ -1,6 +1,7 @@
 // Lists, restores and purges the removed names that volumes keep (V11, V14).
 
 import Base
+import ClientSessions
 package import MartletKit
 import Platform
 import Wire
@@ -208,7 +209,7 @@ package struct DeletedFiles: Sendable {
         // The databases whose journals have failed.
         var withheld = Set<PathNames>()
         let levels = plan.steps.grouped { 2 * $0.names.count + ($0.item?.database == nil ? 1 : 0) }
-        for batch in levels.flatMap({ $0.batches(of: 1_024) }) {
+        for batch in levels.flatMap({ $0.batches(of: 3 * MasterSession.batchLength) }) {
             try progress.check()
             let changes = batch.map { step in
                 directories[step.names.dropLast()].flatMap { parent -> Undeletion? in
@@ -221,16 +222,11 @@ package struct DeletedFiles: Sendable {
                     return change
                 }
             }
-            let outcomes = try concurrently(changes) { change -> Result<Attributes, FileError> in
-                guard let change else { return .failure(.notFound) }
-                do throws(FileError) {
-                    return .success(try restoreOnceReleased(change))
-                } catch {
-                    if error == .timedOut { throw MartletError(file: error, text) }
-                    return .failure(error)
-                }
+            var outcomes = try attempt(text) { () throws(FileError) in
+                try restoreOnceReleased(changes.compactMap { $0 })[...]
             }
-            for (step, outcome) in zip(batch, outcomes) {
+            for (step, change) in zip(batch, changes) {
+                let outcome = change == nil ? .failure(.notFound) : outcomes.removeFirst()
                 let here = source.shown(step.names)
                 switch outcome {
                 case .success(let object):
@@ -248,14 +244,18 @@ package struct DeletedFiles: Sendable {
     }
 
     /// Masters with log format 3 do not report held files in advance.
-    private func restoreOnceReleased(_ change: Undeletion) throws(FileError) -> Attributes {
+    private func restoreOnceReleased(_ changes: [Undeletion]) throws(FileError)
+        -> [Result<Attributes, FileError>]
+    {
+        var outcomes = try source.restore(changes)
         let end = BootClock.now() + Self.holdPatience
         while true {
-            do throws(FileError) {
-                return try source.restore(change)
-            } catch {
-                guard error == .inUse, BootClock.now() < end else { throw error }
-                BootClock.sleep(Self.retryPause)
+            if outcomes.contains(.failure(.timedOut)) { throw .timedOut }
+            let held = outcomes.indices.filter { outcomes[$0] == .failure(.inUse) }
+            guard !held.isEmpty, BootClock.now() < end else { return outcomes }
+            BootClock.sleep(Self.retryPause)
+            for (index, outcome) in zip(held, try source.restore(held.map { changes[$0] })) {
+                outcomes[index] = outcome
             }
         }
     }

@@ -10,7 +10,8 @@ package import Wire
 package protocol DeletedSource: UserSource {
     func now() throws(FileError) -> Timestamp
     func ask(_ query: DeletedQuery) throws(FileError) -> VolumeReply
-    func restore(_ undeletion: Undeletion) throws(FileError) -> Attributes
+    /// Restores names whose directories exist, in any order.
+    func restore(_ undeletions: [Undeletion]) throws(FileError) -> [Result<Attributes, FileError>]
     /// All owners of a volume; nil if the caller does not manage it.
     func owners(ofVolumeAt path: [UInt8]) throws(MartletError) -> [OwnerUsage]?
 }
@@ -23,10 +24,18 @@ extension VolumeService: DeletedSource {
         try fileSystem.ask(query, in: keyed.scope)
     }
 
-    package func restore(_ undeletion: Undeletion) throws(FileError) -> Attributes {
-        var undeletion = undeletion
-        undeletion.scope = keyed.scope
-        return try fileSystem.restore(undeletion)
+    package func restore(_ undeletions: [Undeletion]) throws(FileError)
+        -> [Result<Attributes, FileError>]
+    {
+        let scope = keyed.scope
+        let changes = undeletions.map { undeletion -> Change in
+            var scoped = undeletion
+            scoped.scope = scope
+            return .volume(.restoreDeleted(scoped))
+        }
+        return try fileSystem.applyTogether(changes).map { outcome in
+            Result { () throws(FileError) in try outcome.get().object }
+        }
     }
 
     package func owners(ofVolumeAt path: [UInt8]) throws(MartletError) -> [OwnerUsage]? {

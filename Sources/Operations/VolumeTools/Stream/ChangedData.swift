@@ -16,6 +16,7 @@ struct ChangedData: Sendable {
         /// Nil for a new file.
         var oldSize: UInt64?
     }
+    typealias Chunk = (file: File, index: UInt32)
     /// A range within one chunk.
     struct Piece: Sendable {
         var file: File
@@ -24,18 +25,25 @@ struct ChangedData: Sendable {
     }
     /// The largest single read. A new file of this size is read without a look at its layers.
     private static let pieceSize: UInt64 = 4 << 20
+    private static let threads = 32
 
     let reader: DifferenceReader
     private var fileSystem: FileSystem { reader.service.fileSystem }
 
+    /// Any change of a file with one block changes that block.
     private func isReadWhole(_ file: File) -> Bool {
-        file.oldSize == nil && file.size <= Self.pieceSize
+        file.size <= (file.oldSize == nil ? Self.pieceSize : UInt64(Limits.block))
     }
 
-    func changedChunks(of file: File) throws -> [UInt32] {
-        if isReadWhole(file) { return [0] }
-        return try reader.changedChunks(file.id, isNew: file.oldSize == nil)
-            .filter { UInt64($0) * UInt64(Limits.chunk) < file.size }
+    func changedChunks(of files: [File]) throws -> [Chunk] {
+        let others = files.filter { !isReadWhole($0) }
+        var found = try reader.changedChunks(of: others.map { ($0.id, $0.oldSize == nil) })[...]
+        return files.flatMap { file -> [Chunk] in
+            let indexes = isReadWhole(file) ? [0] : found.removeFirst()
+            return indexes.filter { UInt64($0) * UInt64(Limits.chunk) < file.size }.map {
+                (file, $0)
+            }
+        }
     }
 
     /// For each block of a chunk, its layer and the number of its bytes that are visible.
@@ -54,9 +62,18 @@ struct ChangedData: Sendable {
         }
     }
 
-    /// The ranges of a chunk that differ from the base.
-    func pieces(of file: File, _ index: UInt32) throws -> [Piece] {
-        if isReadWhole(file) { return [Piece(file: file, range: 0..<file.size)] }
+    /// The ranges of the chunks that differ from the base.
+    func pieces(of chunks: [Chunk]) throws -> [Piece] {
+        let others = chunks.filter { !isReadWhole($0.file) }
+        var found = try concurrently(others, threads: Self.threads) {
+            try pieces(of: $0.file, $0.index)
+        }[...]
+        return chunks.flatMap { file, _ -> [Piece] in
+            isReadWhole(file) ? [Piece(file: file, range: 0..<file.size)] : found.removeFirst()
+        }
+    }
+
+    private func pieces(of file: File, _ index: UInt32) throws -> [Piece] {
         var olds: [(chunk: ChunkID, bytes: Int)?]?
         do {
             olds = try sources(of: file.id, index, size: file.oldSize ?? 0, in: reader.pair.old)
@@ -85,11 +102,30 @@ struct ChangedData: Sendable {
         return pieces
     }
 
+    /// Reads the pieces. The small ones of a batch share their round trips.
+    func records(of pieces: [Piece]) throws -> [StreamRecord] {
+        let batches = pieces.batches(for: Self.threads, count: 64, limit: 1 << 20) {
+            $0.isHole ? 0 : $0.range.count
+        }
+        return try concurrently(batches, threads: Self.threads) { batch -> [StreamRecord] in
+            let inodes = batch.filter { !$0.isHole }.map { $0.file.id.inSnapshot(reader.pair.new) }
+            return try fileSystem.withFiles(inodes) { opened in
+                fileSystem.prefetchTogether(opened)
+                var files = opened[...]
+                return try batch.flatMap { piece -> [StreamRecord] in
+                    let (id, range) = (piece.file.id, piece.range)
+                    guard !piece.isHole else {
+                        return [.hole(id, offset: range.lowerBound, length: UInt32(range.count))]
+                    }
+                    return records(of: piece, try fileSystem.read(range, of: files.removeFirst()))
+                }
+            }
+        }.flatMap { $0 }
+    }
+
     /// Blocks of zeros become holes. Beyond the end of the base's file, holes need no record.
-    func records(of piece: Piece) throws -> [StreamRecord] {
+    private func records(of piece: Piece, _ bytes: [UInt8]) -> [StreamRecord] {
         let (id, start) = (piece.file.id, piece.range.lowerBound)
-        if piece.isHole { return [.hole(id, offset: start, length: UInt32(piece.range.count))] }
-        let bytes = try read(piece)
         var runs: [(range: Range<Int>, isZero: Bool)] = []
         for first in stride(from: 0, to: bytes.count, by: Limits.block) {
             let end = min(bytes.count, first + Limits.block)
@@ -109,16 +145,18 @@ struct ChangedData: Sendable {
                 ? .hole(id, offset: offset, length: UInt32(range.count)) : nil
         }
     }
-
-    private func read(_ piece: Piece) throws -> [UInt8] {
-        let (file, _) = try fileSystem.open(
-            piece.file.id.inSnapshot(reader.pair.new), options: OpenOptions(read: true))
-        defer { fileSystem.release(file) }
-        return try fileSystem.read(piece.range, of: file)
-    }
 }
 
 extension FileSystem {
+    /// Runs `body` while the files are open.
+    func withFiles<Value>(
+        _ inodes: [InodeID], forWriting: Bool = false, _ body: ([OpenFile]) throws -> Value
+    ) throws -> Value {
+        let opened = openTogether(inodes, forWriting: forWriting)
+        defer { for case .success(let file) in opened { release(file) } }
+        return try body(opened.map { try $0.get() })
+    }
+
     /// Reads a range within a file from the chunk servers.
     func read(_ range: Range<UInt64>, of file: OpenFile) throws -> [UInt8] {
         var bytes = [UInt8](repeating: 0, count: range.count)

@@ -38,6 +38,9 @@ package enum StreamRecord: Hashable, Coded {
     /// A range that reads as zeros.
     case hole(InodeID, offset: UInt64, length: UInt32)
 
+    /// The bytes of file data in the record.
+    var dataCount: Int { if case .data(_, _, let bytes) = self { bytes.count } else { 0 } }
+
     package func encode(into writer: inout ByteWriter) {
         switch self {
         case .header(let header):

@@ -19,7 +19,7 @@ package struct StreamReceiver {
     }
     /// The data and the records that are written in parallel and held in memory.
     private static let windowSize = 32 << 20
-    private static let windowRecords = 1_024
+    private static let windowRecords = 2_048
     private static let saveInterval = Interval.seconds(2)
 
     private let service: VolumeService
@@ -182,7 +182,7 @@ package struct StreamReceiver {
                     let position = try catalog.position(of: next)
                     if position < durable { repeated += 1 } else { reached = position }
                     window.append((position.inode, next))
-                    if case .data(_, _, let data) = next { bytes += data.count }
+                    bytes += next.dataCount
                     record = try source.next()
                 }
             }
@@ -191,7 +191,7 @@ package struct StreamReceiver {
             case .success(false): try abandonStaging("differs from the stream")
             case .failure(let error): try abandonStaging("cannot be read (\(error))")
             }
-            try staging.write(Array(window[repeated...]))
+            try staging.write(Array(window[repeated...]), isOld: catalog.isOld)
             let hasFailed = (try? reading.get()) == nil
             if hasFailed || BootClock.now() - savedAt >= Self.saveInterval {
                 try mirror.save { $0.position = reached }
@@ -296,18 +296,17 @@ package struct StreamReceiver {
     private func setAttributes(of rows: [InodeValue<TreeDifference.Entry>], _ editor: TreeEditor)
         throws
     {
-        let (fileSystem, progress) = (service.fileSystem, progress)
-        let images = try rows.compactMap { row in
-            try row.value.new.map { ($0, try editor.object(row.id).inode, row.value.old == nil) }
+        let targets = try rows.compactMap { row -> ImageTarget? in
+            guard let image = row.value.new else { return nil }
+            return ImageTarget(
+                image: image, inode: try editor.object(row.id).inode, isFresh: row.value.old == nil)
         }
-        try concurrently(images, threads: 32) { image, inode, isFresh in
-            let found = try fileSystem.apply(image, to: inode, isFresh: isFresh)
-            let sent = image.attributes
+        for (target, found) in zip(targets, try service.applyImages(targets, progress)) {
+            let sent = target.image.attributes
             guard (found.kind, found.size, found.links) == (sent.kind, sent.size, sent.links) else {
                 throw StreamError.invalid(
                     "inode \(sent.inode) ends with another size or link count")
             }
-            progress.add(objects: 1)
         }
     }
 }

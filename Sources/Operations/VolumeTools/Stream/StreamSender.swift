@@ -11,7 +11,7 @@ package struct StreamSender: RecordSource {
 
     /// The data that is read in parallel and held in memory.
     private static let windowSize = 32 << 20
-    private static let batch = 256
+    private static let batch = 2_048
     /// The total size of the files whose lists of chunks are held in memory together.
     private static let listedBytes: UInt64 = 1 << 40
 
@@ -31,7 +31,7 @@ package struct StreamSender: RecordSource {
     private var metadata: [() throws -> StreamRecord?] = []
     /// The data that is left. Each of these queues is filled from the previous one.
     private var nextFile: () throws -> File? = { nil }
-    private var chunks: ArraySlice<(file: File, index: UInt32)> = []
+    private var chunks: ArraySlice<ChangedData.Chunk> = []
     private var unread: ArraySlice<ChangedData.Piece> = []
     private var ready: ArraySlice<StreamRecord> = []
 
@@ -68,7 +68,7 @@ package struct StreamSender: RecordSource {
             source.skip(to: start)
             while let record = try source.next() {
                 encoder.append(record)
-                if case .data(_, _, let data) = record { progress.add(bytes: data.count) }
+                progress.add(bytes: record.dataCount)
                 if encoder.count >= StreamFormat.largestData { try output(encoder.take()) }
             }
             encoder.finish()
@@ -104,18 +104,11 @@ package struct StreamSender: RecordSource {
                     if !piece.isHole { bytes += piece.range.count }
                     return fits
                 }
-                let batch = unread.take(window.count)
-                ready = ArraySlice(
-                    try concurrently(batch) { try data.records(of: $0) }.joined())
+                ready = try data.records(of: unread.take(window.count))[...]
             } else if !chunks.isEmpty {
-                let batch = chunks.take(Self.batch)
-                let found = try concurrently(batch) { try data.pieces(of: $0.file, $0.index) }
-                unread = ArraySlice(found.joined())
+                unread = try data.pieces(of: chunks.take(Self.batch))[...]
             } else if case let batch = try nextFiles(), !batch.isEmpty {
-                let found = try concurrently(batch) { file in
-                    try data.changedChunks(of: file).map { (file: file, index: $0) }
-                }
-                chunks = ArraySlice(found.joined())
+                chunks = try data.changedChunks(of: batch)[...]
                 skip(to: start)
                 progress.add(objects: batch.count)
             } else {

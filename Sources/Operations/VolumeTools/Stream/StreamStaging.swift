@@ -9,6 +9,8 @@ import MartletKit
 import Wire
 
 struct StreamStaging {
+    private static let threads = 32
+
     private let service: VolumeService
     private let progress: ToolProgress
     let directory: InodeID
@@ -37,7 +39,7 @@ struct StreamStaging {
         (self.service, self.progress) = (service, progress)
         objects = SpillTable(service.spill)
         let (fileSystem, name) = (service.fileSystem, StreamCatalog.stagingName)
-        try fileSystem.clearFlags(of: try fileSystem.attributes(root))
+        try service.clearFlags(of: [fileSystem.attributes(root)])
         directory =
             try
             (fileSystem.find(name, in: root)
@@ -46,9 +48,8 @@ struct StreamStaging {
         // Its entries must not inherit the root's group or default ACL.
         let mark = ExtendedAttribute(name: Self.marker, value: fingerprint)
         let plain = Attributes(inode: directory, kind: .directory, mode: 0o700)
-        try fileSystem.apply(
-            InodeImage(attributes: plain, extended: [mark], target: []), to: directory,
-            isFresh: false)
+        let image = InodeImage(attributes: plain, extended: [mark], target: [])
+        try service.applyImages([ImageTarget(image: image, inode: directory)])
         try scanStaged { page in
             for (id, attributes) in page { try objects.set(id, attributes.inode) }
         }
@@ -95,23 +96,22 @@ struct StreamStaging {
     }
 
     private func create(_ missing: [InodeValue<TreeDifference.Entry>]) throws {
-        let (fileSystem, directory, progress) = (service.fileSystem, directory, progress)
         let images = missing.filter { $0.value.old == nil }.compactMap(\.value.new)
-        let made = try concurrently(images, threads: 32) { image in
+        for batch in images.batches(of: MasterSession.batchLength) {
             try progress.check()
-            defer { progress.add(objects: 1) }
-            let (new, name) = (image.attributes, Self.name(of: image.attributes.inode))
-            guard new.kind != .symlink else {
-                return try fileSystem.makeSymlink(
-                    directory, name, target: image.target, user: new.user, group: new.group
-                ).inode
+            let changes = batch.map { image -> Change in
+                let new = image.attributes
+                return .create(
+                    Creation(
+                        parent: directory, name: Self.name(of: new.inode), kind: new.kind,
+                        mode: new.kind == .symlink ? 0o777 : new.mode & 0o777, user: new.user,
+                        group: new.group, device: new.kind == .symlink ? 0 : new.device,
+                        target: image.target))
             }
-            return try fileSystem.makeNode(
-                directory, name, kind: new.kind, mode: new.mode & 0o777, user: new.user,
-                group: new.group, device: new.device
-            ).inode
+            for (image, made) in zip(batch, try service.apply(changes, progress)) {
+                try objects.set(image.attributes.inode, made.object.inode)
+            }
         }
-        for (image, inode) in zip(images, made) { try objects.set(image.attributes.inode, inode) }
         let rewritten = missing.compactMap { row in
             row.value.old.flatMap { row.value.hasNewContent ? (id: row.id, inode: $0.inode) : nil }
         }
@@ -122,27 +122,32 @@ struct StreamStaging {
         for (file, inode) in zip(rewritten, clones) { try objects.set(file.id, inode) }
     }
 
-    /// Writes data and holes durably. The records of a file must be adjacent.
-    func write(_ records: [(id: InodeID, record: StreamRecord)]) throws {
+    /// Writes data and holes durably. The records of a file must be adjacent. New files share their
+    /// round trips. A file that `isOld` is a clone, whose first write needs requests of its own.
+    func write(_ records: [(id: InodeID, record: StreamRecord)], isOld: (InodeID) throws -> Bool)
+        throws
+    {
         let (fileSystem, progress) = (service.fileSystem, progress)
-        let files = try records.grouped(by: \.id).map { (try objects[$0[0].id], $0) }
-        try concurrently(files, threads: 32) { inode, group in
-            guard let inode else { throw FileError.stale }
-            let (file, _) = try fileSystem.open(inode, options: OpenOptions(write: true))
-            defer { fileSystem.release(file) }
-            for (_, record) in group {
-                switch record {
-                case .data(_, let offset, let bytes):
-                    try bytes.withUnsafeBytes { try fileSystem.write(file, at: offset, $0) }
-                    progress.add(bytes: bytes.count)
-                case .hole(_, let offset, let length):
-                    try fileSystem.editor.allocate(
-                        file, offset..<offset + UInt64(length), isZeroed: true, keepsSize: true)
-                default: throw FileError.invalid
+        let files = try records.grouped(by: \.id).map { group in
+            guard let inode = try objects[group[0].id] else { throw FileError.stale }
+            return (inode: inode, records: group.map(\.record), isOld: try isOld(group[0].id))
+        }
+        let limit = StreamFormat.largestData
+        let batches = files.batches(for: Self.threads, count: Limits.extendedFiles, limit: limit) {
+            $0.isOld ? limit : $0.records.reduce(0) { $0 + $1.dataCount }
+        }
+        try concurrently(batches, threads: Self.threads) { batch in
+            try fileSystem.withFiles(batch.map(\.inode), forWriting: true) { opened in
+                for (file, content) in zip(opened, batch) {
+                    for record in content.records {
+                        try fileSystem.write(record, to: file)
+                        progress.add(bytes: record.dataCount)
+                    }
                 }
+                if opened.count > 1 { try fileSystem.flushTogether(opened) }
+                for file in opened { try fileSystem.flush(file) }
             }
-            try fileSystem.flush(file)
-            progress.add(objects: 1)
+            progress.add(objects: batch.count)
         }
     }
 
@@ -176,29 +181,14 @@ struct StreamStaging {
 }
 
 extension FileSystem {
-    /// Gives a live inode the metadata of an image. One that `isFresh` already has the right owner,
-    /// and no extended attributes.
-    @discardableResult func apply(_ image: InodeImage, to inode: InodeID, isFresh: Bool) throws
-        -> Attributes
-    {
-        let new = image.attributes
-        if !isFresh {
-            // A change of the owner may clear privileges, so it comes first.
-            var owner = AttributeChanges()
-            (owner.user, owner.group) = (new.user, new.group)
-            _ = try setAttributes(inode, owner, size: nil)
-            let kept = Set(image.extended.map(\.name))
-            for name in try extendedAttributes(inode) where !kept.contains(name) {
-                try removeExtendedAttribute(inode, name)
-            }
+    fileprivate func write(_ record: StreamRecord, to file: OpenFile) throws {
+        switch record {
+        case .data(_, let offset, let bytes):
+            try bytes.withUnsafeBytes { try write(file, at: offset, $0) }
+        case .hole(_, let offset, let length):
+            try editor.allocate(
+                file, offset..<offset + UInt64(length), isZeroed: true, keepsSize: true)
+        default: throw FileError.invalid
         }
-        for attribute in image.extended {
-            try setExtendedAttribute(inode, attribute.name, attribute.value, flags: [])
-        }
-        var changes = AttributeChanges()
-        (changes.accessed, changes.modified) = (.at(new.accessed), .at(new.modified))
-        if new.kind != .symlink { changes.mode = new.mode }
-        if new.isFlagged { changes.flags = new.flags.intersection(.settable) }
-        return try setAttributes(inode, changes, size: nil)
     }
 }

@@ -3,16 +3,13 @@
 
 import Base
 import Client
-import Synchronization
+import ClientSessions
 import Wire
 
 struct DifferenceReader: Sendable {
-    /// The changed names of a directory that were read, and the cookie for the rest.
-    private typealias Names = (changes: [NameChange], next: UInt64?)
-    private final class ByteCount: Sendable {
-        let value = Atomic(0)
-    }
     private static let batch = 4 * VolumeQuery.page
+    /// The directories whose first pages are read together.
+    private static let width = 128
 
     let service: VolumeService
     let root: InodeID
@@ -66,8 +63,8 @@ struct DifferenceReader: Sendable {
             }
             try result.entries.set(inode, entry)
         }
-        let differs = try concurrently(files) { try !changedChunks($0).isEmpty }
-        for (file, differs) in zip(files, differs) where differs {
+        let chunks = try changedChunks(of: files.map { ($0, false) })
+        for (file, changed) in zip(files, chunks) where !changed.isEmpty {
             guard var entry = try result.entries[file] else { continue }
             entry.hasNewContent = true
             try result.entries.set(file, entry)
@@ -91,61 +88,42 @@ struct DifferenceReader: Sendable {
         return all
     }
 
-    /// Passes the names in the order of the directories. Each round reads in parallel until the
-    /// memory budget is used, and then finishes the directories that it has begun.
+    /// Passes the names in the order of the directories.
     private func scanChangedNames(of directories: [InodeID], _ body: (NameChange) throws -> Void)
         throws
     {
-        var rest = directories[...]
-        while let first = rest.first {
-            let held = ByteCount()
-            let round = try concurrently(Array(rest)) { directory -> Names in
-                var names: Names = ([], 0)
-                while let cookie = names.next,
-                    held.value.load(ordering: .relaxed) <= service.spill.memory
-                {
-                    let page = try changedNames(directory, after: cookie)
-                    held.value.add(page.changes.reduce(0) { $0 + $1.footprint }, ordering: .relaxed)
-                    names.changes += page.changes
-                    names.next = page.next
+        for batch in directories.batches(of: Self.width) {
+            try progress.check()
+            let firsts = try service.ask(
+                batch.map { Query.volume(.changedNames(pair, $0, after: 0)) })
+            for (directory, var reply) in zip(batch, firsts) {
+                while true {
+                    guard case .names(let page, let next) = reply else { throw FileError.io }
+                    for name in page { try body(name) }
+                    guard let next else { break }
+                    try progress.check()
+                    reply = try fileSystem.ask(.changedNames(pair, directory, after: next))
                 }
-                return names
-            }
-            for (directory, var names) in zip(rest, round) {
-                if names.next == 0, directory != first { break }
-                for name in names.changes { try body(name) }
-                while let cookie = names.next {
-                    names = try changedNames(directory, after: cookie)
-                    for name in names.changes { try body(name) }
-                }
-                rest = rest.dropFirst()
             }
         }
     }
 
-    private func changedNames(_ directory: InodeID, after cookie: UInt64) throws -> Names {
-        try progress.check()
-        guard
-            case .names(let page, let next) = try fileSystem.ask(
-                .changedNames(pair, directory, after: cookie))
-        else { throw FileError.io }
-        return (page, next)
-    }
-
-    /// The indexes of the chunks whose content may differ; all chunks of a file that `isNew`.
-    func changedChunks(_ file: InodeID, isNew: Bool = false) throws -> [UInt32] {
-        let pair = isNew ? SnapshotPair(old: nil, new: pair.new) : pair
-        var all: [UInt32] = []
-        var cursor: UInt32? = 0
-        while let first = cursor {
-            guard
-                case .chunks(let page, let next) = try fileSystem.ask(
-                    .changedChunks(pair, file, from: first))
-            else { throw FileError.io }
-            all += page
-            cursor = next
+    /// For each file, the indexes of the chunks whose content may differ; all if it `isNew`.
+    func changedChunks(of files: [(inode: InodeID, isNew: Bool)]) throws -> [[UInt32]] {
+        func query(_ file: (inode: InodeID, isNew: Bool), from first: UInt32) -> VolumeQuery {
+            .changedChunks(
+                file.isNew ? SnapshotPair(old: nil, new: pair.new) : pair, file.inode, from: first)
         }
-        return all
+        let firsts = try service.ask(files.map { Query.volume(query($0, from: 0)) })
+        return try zip(files, firsts).map { file, first -> [UInt32] in
+            var (all, reply) = ([UInt32](), first)
+            while true {
+                guard case .chunks(let page, let next) = reply else { throw FileError.io }
+                all += page
+                guard let next else { return all }
+                reply = try fileSystem.ask(query(file, from: next))
+            }
+        }
     }
 
     /// A function that returns the image of each inode in turn, and holds one reply at a time. An

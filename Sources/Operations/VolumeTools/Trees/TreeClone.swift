@@ -240,11 +240,11 @@ package struct TreeClone {
             }
         }
         try create(objects)
-        let targets = try links.map { (try clones[$0.source], $0.place) }
-        try concurrently(targets) { [service] inode, place in
-            guard let inode else { throw FileError.stale }
-            _ = try service.fileSystem.link(inode, place.parent, place.name)
-        }
+        try service.apply(
+            links.map { link in
+                guard let inode = try clones[link.source] else { throw FileError.stale }
+                return .link(inode, at: link.place)
+            })
     }
 
     private mutating func create(_ objects: [(source: Attributes, place: NamePlace)]) throws {

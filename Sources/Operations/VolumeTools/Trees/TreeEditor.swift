@@ -55,7 +55,7 @@ struct TreeEditor {
         try detach { volume in
             if let made = stagings[volume] { return made.inode }
             guard let root = roots[volume] else { throw FileError.stale }
-            try fileSystem.clearFlags(of: try fileSystem.attributes(root))
+            try service.clearFlags(of: [fileSystem.attributes(root)])
             let made = try fileSystem.makeNode(
                 root, name, kind: .directory, mode: 0o700, user: 0, group: 0, device: 0)
             stagings[volume] = (root, made.inode)
@@ -71,12 +71,9 @@ struct TreeEditor {
     /// staging directory of a volume, since no name can move between volumes.
     private func detach(staging: (VolumeID) throws -> InodeID) throws {
         progress.begin("removing names")
-        let (fileSystem, progress) = (service.fileSystem, progress)
         let renamed = try difference.places(of: \.new)
         try difference.entries.scanBatches { rows in
-            try concurrently(rows.compactMap { $0.value.old }.filter(\.isFlagged)) {
-                try fileSystem.clearFlags(of: $0)
-            }
+            try service.clearFlags(of: rows.compactMap { $0.value.old })
         }
         let directories = SpillTable<NamePlace>(service.spill)
         try difference.names.scanBatches { names in
@@ -103,24 +100,19 @@ struct TreeEditor {
             try levels.append(AtDepth(ancestry.depth(of: $0.value), livePlace($0.value)))
         }
         try levels.scanLevels(deepestFirst: true) { (level: [NamePlace]) in
-            try concurrently(level) { place in
-                try fileSystem.removeDirectory(place.parent, place.name)
-                progress.add(objects: 1)
-            }
+            try service.apply(level.map { .removeDirectory(at: $0) }, progress)
         }
     }
 
     /// Renames each name, or unlinks it if it has no target.
     private func move(_ moves: [(from: NamePlace, to: NamePlace?)]) throws {
-        let (fileSystem, progress) = (service.fileSystem, progress)
-        try concurrently(moves) { from, to in
-            if let to {
-                try fileSystem.rename(from.parent, from.name, to.parent, to.name, flags: .noReplace)
-            } else {
-                try fileSystem.unlink(from.parent, from.name)
-            }
-            progress.add(objects: 1)
+        let changes = moves.map { from, to -> Change in
+            guard let to else { return .unlink(at: from) }
+            return .rename(
+                parent: from.parent, name: from.name, newParent: to.parent, newName: to.name,
+                flags: .noReplace)
         }
+        try service.apply(changes, progress)
     }
 
     /// Finds the object in a snapshot from which a new object is cloned.
@@ -177,11 +169,7 @@ struct TreeEditor {
                 try objects.set(clone.id, Object(inode: inode, volume: clone.volume))
             }
         }
-        try concurrently(try links.map { (try object($0.id).inode, $0.place) }) {
-            [service, progress] inode, place in
-            _ = try service.fileSystem.link(inode, place.parent, place.name)
-            progress.add(objects: 1)
-        }
+        try service.apply(links.map { .link(try object($0.id).inode, at: $0.place) }, progress)
     }
 }
 

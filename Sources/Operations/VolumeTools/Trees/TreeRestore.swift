@@ -184,7 +184,7 @@ package struct TreeRestore {
                 if keepsBucketRules, entry.old?.kind == .directory, entry.hasNewExtendedAttributes,
                     let kept = try withPresentRules(image, of: object.inode)
                 {
-                    try service.fileSystem.apply(kept, to: object.inode, isFresh: false)
+                    try service.applyImages([ImageTarget(image: kept, inode: object.inode)])
                     continue
                 }
                 let action: CloneItem.Action = entry.hasNewContent ? .copyContent : .copyAttributes

@@ -1,13 +1,14 @@
-// Reads a directory tree in rounds of parallel requests, and measures or removes it.
+// Reads a directory tree in rounds of batched requests, and measures or removes it.
 
 package import Base
 import Client
+import ClientSessions
 import Wire
 
-struct TreeWalk {
-    struct Entry: Sendable {
-        var place: NamePlace
-        var attributes: Attributes
+package struct TreeWalk {
+    package struct Entry: Sendable {
+        package var place: NamePlace
+        package var attributes: Attributes
     }
     /// The directories that are read in one round.
     private static let width = 128
@@ -16,32 +17,50 @@ struct TreeWalk {
     /// The directories whose entries after the cookie are unread.
     private let waiting: SpillList<InodeValue<UInt64>>
 
-    init(below top: InodeID, _ service: VolumeService) throws {
+    package init(below top: InodeID, _ service: VolumeService) throws {
         (fileSystem, waiting) = (service.fileSystem, SpillList(service.spill))
         try waiting.append(InodeValue(top, 0))
     }
 
     /// The next entries, or nil at the end. A directory comes in an earlier round than its entries.
-    func next() throws -> [Entry]? {
-        let cursors = try waiting.takeLast(Self.width).map { ($0.id, $0.value) }
+    /// `didFinish` receives each directory that has no further entries.
+    package func next(didFinish: (InodeID) -> Void = { _ in }) throws -> [Entry]? {
+        let cursors = try waiting.takeLast(Self.width)
         guard !cursors.isEmpty else { return nil }
-        let pages = try concurrently(cursors, threads: 8) { [fileSystem] directory, cookie in
-            try fileSystem.readDirectory(
-                directory, after: cookie, limit: Limits.directoryPage, withAttributes: true)
-        }
-        var entries: [Entry] = []
-        for ((directory, _), page) in zip(cursors, pages) {
-            if !page.atEnd, let last = page.entries.last {
-                try waiting.append(InodeValue(directory, last.cookie))
+        let limit = UInt32(Limits.directoryPage)
+        let pages = try fileSystem.askTogether(
+            cursors.map {
+                Query.readDirectory($0.id, after: $0.value, limit: limit, withAttributes: true)
+            })
+        var listed: [(directory: InodeID, entry: DirectoryEntry)] = []
+        for (cursor, result) in zip(cursors, pages) {
+            let page = try Self.unlessRemoved(cursor.id, result)
+            listed += page?.entries.map { (cursor.id, $0) } ?? []
+            if let page, !page.atEnd, let last = page.entries.last {
+                try waiting.append(InodeValue(cursor.id, last.cookie))
+            } else {
+                didFinish(cursor.id)
             }
-            for entry in page.entries {
-                let place = NamePlace(parent: directory, name: entry.name)
-                let attributes = try entry.attributes ?? fileSystem.attributes(entry.inode)
-                entries.append(Entry(place: place, attributes: attributes))
-                if entry.kind == .directory { try waiting.append(InodeValue(entry.inode, 0)) }
-            }
         }
-        return entries
+        // A page lacks the attributes of objects that are delegated to other clients.
+        let missing = listed.filter { $0.entry.attributes == nil }
+        var recalled = try fileSystem.askTogether(missing.map { Query.attributes($0.entry.inode) })[
+            ...]
+        return try listed.compactMap { directory, entry -> Entry? in
+            let found =
+                try entry.attributes ?? Self.unlessRemoved(entry.inode, recalled.removeFirst())
+            guard let found else { return nil }
+            if entry.kind == .directory { try waiting.append(InodeValue(entry.inode, 0)) }
+            return Entry(place: NamePlace(parent: directory, name: entry.name), attributes: found)
+        }
+    }
+
+    /// Nil if a live object has been removed since it was listed.
+    private static func unlessRemoved<Value>(_ inode: InodeID, _ result: Result<Value, FileError>)
+        throws -> Value?
+    {
+        if case .failure(.stale) = result, !inode.isHistorical { return nil }
+        return try result.get()
     }
 }
 
@@ -81,11 +100,9 @@ extension VolumeService {
         var round = 0
         while let entries = try walk.next() {
             try progress.check()
-            try concurrently(entries) { entry in
-                try fileSystem.clearFlags(of: entry.attributes)
-                guard entry.attributes.kind != .directory else { return }
-                try fileSystem.unlink(entry.place.parent, entry.place.name)
-            }
+            try clearFlags(of: entries.map(\.attributes))
+            try apply(
+                entries.filter { $0.attributes.kind != .directory }.map { .unlink(at: $0.place) })
             progress.add(objects: entries.count)
             round += 1
             for entry in entries where entry.attributes.kind == .directory {
@@ -93,7 +110,7 @@ extension VolumeService {
             }
         }
         try directories.scanLevels(deepestFirst: true) { (level: [NamePlace]) in
-            try concurrently(level) { try fileSystem.removeDirectory($0.parent, $0.name) }
+            try apply(level.map { .removeDirectory(at: $0) })
         }
     }
 }

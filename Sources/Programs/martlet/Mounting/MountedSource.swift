@@ -59,8 +59,11 @@ final class MountedSource: DeletedSource {
 
     func ask(_ query: DeletedQuery) throws(FileError) -> VolumeReply { try send(.query(query)) }
 
-    func restore(_ undeletion: Undeletion) throws(FileError) -> Attributes {
-        try send(.restore(undeletion))
+    /// The mount takes one name with each call. Concurrent calls share their commits.
+    func restore(_ undeletions: [Undeletion]) -> [Result<Attributes, FileError>] {
+        inParallel(undeletions, threads: 16) { [self] undeletion in
+            Result { () throws(FileError) -> Attributes in try send(.restore(undeletion)) }
+        }
     }
 
     private func send<Reply: Coded>(_ request: UserRequest) throws(FileError) -> Reply {
