@@ -112,11 +112,9 @@ package struct VolumeService: Sendable {
     }
 
     /// Nil if the path does not exist, or is closed to the key.
-    package func find(_ path: RemotePath, followLast: Bool = false) throws(MartletError)
-        -> Attributes?
-    {
+    package func find(_ path: RemotePath) throws(MartletError) -> Attributes? {
         do throws(MartletError) {
-            return try resolve(path, followLast: followLast)
+            return try resolve(path, followLast: false)
         } catch {
             guard [.notFound, .notDirectory, .permissionDenied].contains(error.code) else {
                 throw error
@@ -152,14 +150,18 @@ package struct VolumeService: Sendable {
         return try [own] + chain(of: own.volume.parent)
     }
 
-    /// The volume whose directory is `path`.
-    package func volume(at path: RemotePath) throws(MartletError) -> VolumeStatus {
+    /// The volume whose directory is `path`. Without `followsLinks`, the path is that of `trail`.
+    package func volume(at path: RemotePath, followsLinks: Bool = true) throws(MartletError)
+        -> VolumeStatus
+    {
         if fileSystem.ownKey?.reachesFiles == false,
             let listed = try list().volumes.first(where: { $0.path == path.bytes })
         {
             return listed
         }
-        let found = try resolve(path)
+        let last =
+            followsLinks ? try resolve(path) : try trail(path).dropFirst(path.names.count).first
+        guard let found = last else { throw MartletError(file: .notFound, path.text) }
         if let own = try list(at: found.inode).volumes.first { return own }
         let enclosing = try status(of: found.volume)
         throw MartletError(

@@ -233,7 +233,8 @@ final class TreesScenario: StoryScenario, Scenario, @unchecked Sendable {
         func receive(_ bytes: ArraySlice<UInt8>) throws {
             var rest = bytes
             var receiver = try StreamReceiver(
-                at: RemotePath("/file-1"), isForced: isForced, service, ToolProgress()
+                into: service.volume(at: RemotePath("/file-1")), isForced: isForced, service,
+                ToolProgress()
             ) { count in
                 defer { rest = rest.dropFirst(count) }
                 return Array(rest.prefix(count))

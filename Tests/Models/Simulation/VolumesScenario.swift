@@ -283,7 +283,9 @@ final class VolumesScenario: StoryScenario, Scenario, @unchecked Sendable {
             _ = try StreamSender(
                 all[index], from: base.map { all[$0] }, of: source, service, ToolProgress()
             ).send(from: .start, holding: nil) { stream += $0 }
-            var receiver = try StreamReceiver(at: path, isForced: false, service, ToolProgress()) {
+            var receiver = try StreamReceiver(
+                into: service.volume(at: path), isForced: false, service, ToolProgress()
+            ) {
                 count in
                 defer { stream = stream.dropFirst(count) }
                 return Array(stream.prefix(count))

@@ -90,6 +90,7 @@ struct VolumeReaper: Sendable {
             guard status.volume.state == .active else { return false }
             // A schedule would keep the volume for ever.
             try service.stopSchedule(of: status)
+            try service.clearFlags(of: [store.fileSystem.attributes(directory.inode)])
             try service.discardFiles(of: status, progress)
         } else {
             try service.empty(directory.inode, progress)
@@ -99,7 +100,7 @@ struct VolumeReaper: Sendable {
             // The removal of a snapshot, or else the next sweep, schedules the volume again.
             if status.snapshots > 0 { return true }
             try service.resetStorage(of: status)
-            try store.finish(VolumeConversion(removing: directory.path, service), directory)
+            try store.finish(VolumeConversion(removing: status, service), directory)
         }
         try store.fileSystem.removeDirectory(store.deleted.inode, name)
         log.info("removed the deleted volume \(name.name)")

@@ -48,7 +48,8 @@ package struct Envelope: Sendable {
             // A proxy would see a plain request, which is meant for this host.
             if origin.hasPrefix("http:") { options.append(("noproxy", "*")) }
             options += headers.map { ("header", $0) }
-            input = options.map { "\($0.0) = \(Self.quoted($0.1))\n" }.joined()
+            // Neither an address nor JSON has control characters.
+            input = options.map { "\($0.0) = \($0.1.doubleQuoted)\n" }.joined()
         }
     }
 
@@ -67,15 +68,5 @@ package struct Envelope: Sendable {
             isInWord = scalar.isASCII && (scalar.properties.isAlphabetic || "0"..."9" ~= scalar)
         }
         return String(result)
-    }
-
-    /// A value in curl's configuration. Neither an address nor JSON has control characters.
-    private static func quoted(_ text: String) -> String {
-        var result = String.UnicodeScalarView()
-        for scalar in text.unicodeScalars {
-            if scalar == "\"" || scalar == "\\" { result.append("\\") }
-            result.append(scalar)
-        }
-        return "\"\(String(result))\""
     }
 }

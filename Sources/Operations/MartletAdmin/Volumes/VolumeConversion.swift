@@ -48,10 +48,10 @@ package struct VolumeConversion {
     }
 
     /// Starts to remove a volume, or joins its running removal.
-    package init(removing path: RemotePath, _ service: VolumeService) throws(MartletError) {
-        (self.service, self.path, isRemoval) = (service, path, true)
-        root = try service.resolve(path).inode
-        let volume = try service.volume(at: path).volume
+    package init(removing status: VolumeStatus, _ service: VolumeService) throws(MartletError) {
+        let volume = status.volume
+        path = RemotePath(names: status.path.pathNames)
+        (self.service, root, isRemoval) = (service, volume.root, true)
         if volume.state != .removing { try service.beginConversion(.remove(volume.id), path.text) }
     }
 

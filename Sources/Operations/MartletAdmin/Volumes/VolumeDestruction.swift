@@ -120,7 +120,7 @@ package struct VolumeDestruction {
             try service.perform(.mirror(volume.volume.id, nil), volume.path.name)
         }
         let files = service.fileSystem
-        try service.clearFlags(of: [files.attributes(top.volume.root)])
+        try service.clearFlags(of: volumes.map { try files.attributes($0.volume.root) })
         var closed = AttributeChanges()
         (closed.user, closed.mode) = (0, 0)
         _ = try files.setAttributes(top.volume.root, closed, size: nil)
@@ -142,8 +142,8 @@ package struct VolumeDestruction {
         let path = RemotePath(names: volume.path.pathNames)
         try service.discardFiles(of: volume, progress)
         try service.resetStorage(of: volume)
-        let (end, isKept) = (BootClock.now() + Limits.orphanTime, try !keepers().isEmpty)
-        var open: UInt64 = 0
+        let end = BootClock.now() + Limits.orphanTime
+        var (open, isKept) = (UInt64(0), false)
         try wait { () throws(MartletError) in
             try progress.check()
             let now = try service.status(of: volume.volume.id) ?? volume
@@ -151,9 +151,9 @@ package struct VolumeDestruction {
             if open > 0, BootClock.now() < end {
                 return Self.step(awaiting: "the clients that still refer to its files")
             }
-            var hasHistory = now.metadata.history > 0 && !isKept
-            // An enclosing volume may have taken a snapshot meanwhile.
-            if hasHistory { hasHistory = try keepers().isEmpty }
+            // An enclosing volume can take a snapshot at any time, which keeps the history.
+            if now.metadata.history > 0, !isKept { isKept = try !keepers().isEmpty }
+            let hasHistory = now.metadata.history > 0 && !isKept
             guard hasHistory || now.deleted.files > 0 || now.movingBytes != 0 else {
                 return Self.step(awaiting: nil)
             }
@@ -161,9 +161,14 @@ package struct VolumeDestruction {
         }
         // Files that were created meanwhile must not be left in an ordinary directory.
         try service.empty(volume.volume.root, progress)
-        try wait(VolumeConversion(removing: path, service).progress)
-        let parent = try service.resolve(RemotePath(names: path.names.dropLast())).inode
-        try service.fileSystem.publisher.remove(parent, path.name, if: .any, keepsDeleted: false)
+        try wait(VolumeConversion(removing: volume, service).progress)
+        // The path may lead elsewhere by now.
+        let trail = try service.trail(path)
+        guard let root = trail.dropFirst(path.names.count).first, root.inode == volume.volume.root
+        else { throw MartletError(.failed, "\(path.text) has been moved meanwhile") }
+        try service.fileSystem.publisher.remove(
+            trail[trail.count - 2].inode, path.name,
+            if: .unchanged(root.inode, changed: root.changed), keepsDeleted: false)
         return open
     }
 
@@ -200,10 +205,10 @@ extension VolumeService {
         try perform(.schedule(volume.volume.id, VolumeSchedule()), volume.path.name)
     }
 
-    /// Removes the files for good. The masters purge the deleted ones in the background.
+    /// Removes the files for good. The masters purge the deleted ones in the background. The
+    /// volume's directory must be neither immutable nor append-only.
     package func discardFiles(of volume: VolumeStatus, _ progress: ToolProgress) throws {
         try configure(volume) { $0.keepDeletedSeconds = 0 }
-        try clearFlags(of: [fileSystem.attributes(volume.volume.root)])
         try empty(volume.volume.root, progress)
     }
 

@@ -29,11 +29,10 @@ package struct Mirror {
 
     var staged: VolumeSnapshot? { snapshots.first { $0.name == Self.stagedSnapshot } }
 
-    package init(at path: RemotePath, _ service: VolumeService, _ progress: ToolProgress)
+    package init(_ volume: VolumeStatus, _ service: VolumeService, _ progress: ToolProgress)
         throws(MartletError)
     {
-        (self.service, self.progress) = (service, progress)
-        volume = try service.volume(at: path)
+        (self.volume, self.service, self.progress) = (volume, service, progress)
         snapshots = try service.snapshots(of: volume)
     }
 

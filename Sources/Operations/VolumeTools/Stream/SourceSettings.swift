@@ -60,10 +60,10 @@ package struct SourceSettings: Hashable, Listed {
     }
 
     /// The volume's directory in the mirror, if it has one. No symbolic link is followed.
-    package func directory(below top: RemotePath, _ service: VolumeService) throws(MartletError)
+    package func directory(below top: InodeID, _ service: VolumeService) throws(MartletError)
         -> InodeID?
     {
-        var current = try service.resolve(top).inode
+        var current = top
         for name in names {
             let found = try attempt(name.name) { () throws(FileError) in
                 try service.fileSystem.find(name, in: current)

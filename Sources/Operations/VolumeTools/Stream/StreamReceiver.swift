@@ -8,7 +8,7 @@
 package import Base
 package import MartletKit
 import Platform
-import Wire
+package import Wire
 
 package struct StreamReceiver {
     package struct Result {
@@ -34,10 +34,11 @@ package struct StreamReceiver {
 
     /// With `isForced`, the volume may give up its present state for the stream's.
     package init(
-        at path: RemotePath, isForced: Bool, _ service: VolumeService, _ progress: ToolProgress,
+        into volume: VolumeStatus, isForced: Bool, _ service: VolumeService,
+        _ progress: ToolProgress,
         input: @escaping StreamDecoder.Input
     ) throws(MartletError) {
-        let mirror = try Mirror(at: path, service, progress)
+        let mirror = try Mirror(volume, service, progress)
         self.init(StreamDecoder(input), into: mirror, isForced: isForced, service, progress)
     }
 

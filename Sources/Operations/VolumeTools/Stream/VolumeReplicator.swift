@@ -15,12 +15,19 @@ package struct VolumeReplicator {
         let path: RemotePath
         /// The volume and its cell, for messages.
         let name: String
+        private let followsLinks: Bool
 
         package init(
-            _ path: RemotePath, in cell: CellID, called cellName: String, _ service: VolumeService
+            _ path: RemotePath, in cell: CellID, called cellName: String, followsLinks: Bool = true,
+            _ service: VolumeService
         ) {
             (self.path, self.cell, self.service) = (path, cell, service)
             name = "\(path.text) in the cell \(cellName)"
+            self.followsLinks = followsLinks
+        }
+
+        fileprivate func volume() throws(MartletError) -> VolumeStatus {
+            try service.volume(at: path, followsLinks: followsLinks)
         }
     }
     /// A file of the mirror, or of one of its snapshots, that cannot be read in full.
@@ -50,10 +57,10 @@ package struct VolumeReplicator {
 
     package init(from: Endpoint, to: Endpoint, _ progress: ToolProgress) throws(MartletError) {
         (source, target, self.progress) = (from.service, to.service, progress)
-        let volume = try source.volume(at: from.path)
+        let volume = try from.volume()
         self.volume = volume
         mirror = try describing("the mirror must be a volume (martlet volume create)") {
-            try Mirror(at: to.path, to.service, progress)
+            try Mirror(to.volume(), to.service, progress)
         }
         names = (from.name, to.name)
         tag = Self.tag(for: mirror.volume, in: to.cell)

@@ -69,7 +69,7 @@ struct QuotaArguments: ParsableArguments {
         let (path, owner) = (try PathArgument(path), try owner())
         try cell.requireKey(for: path, "its quotas")
         try cell.withVolumes(label) { service in
-            let volume = try service.volume(at: path.resolve(service))
+            let volume = try path.volume(service).status
             let old = try service.usage(of: owner, in: volume).own
             let new = try body(old)
             if new != old {
@@ -153,7 +153,7 @@ struct QuotaList: ParsableCommand {
         let path = try PathArgument(path)
         try cell.requireKey(for: path, "its quotas")
         try cell.withVolumes("quota list", needs: .listing) { service in
-            let volume = try service.volume(at: path.resolve(service))
+            let volume = try path.volume(service).status
             print(try OwnerReport(quotasOf: volume, service), asJSON: json)
         }
     }

@@ -2,6 +2,7 @@
 
 import Base
 import Glibc
+import MartletAdmin
 import MartletKit
 import Mount
 
@@ -80,16 +81,12 @@ struct NFSConfiguration {
     }
 
     private func export(_ share: NamedShare, number: UInt64) -> String {
-        func quoted(_ text: String) -> String {
-            let escaped = text.unicodeScalars.map { $0 == "\"" || $0 == "\\" ? "\\\($0)" : "\($0)" }
-            return "\"\(escaped.joined())\""
-        }
         return """
             EXPORT {
                 Export_Id = \(number);
                 Filesystem_Id = \(share.directory.facts.cell.high >> 33).\(number);
-                Path = \(quoted(share.directory.path));
-                Pseudo = \(quoted("/" + share.name));
+                Path = \(share.directory.path.doubleQuoted);
+                Pseudo = \(("/" + share.name).doubleQuoted);
                 Protocols = 4;
                 SecType = sys;
                 Squash = root_squash;

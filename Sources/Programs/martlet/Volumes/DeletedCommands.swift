@@ -2,6 +2,7 @@
 
 import ArgumentParser
 import Base
+import Client
 import MartletAdmin
 import MartletKit
 import VolumeTools
@@ -43,7 +44,11 @@ struct DeletedArguments: ParsableArguments {
             return try withProgress { try body(selection, $0) }
         }
         return try cell.runTool(label, needs: destroys ? .volumes : .files) { service, progress in
-            let path = try argument.resolve(service, destroys ? .destroyingEntry : .existing)
+            let path = try argument.resolve(service, destroys ? .destroying : .existing)
+            // The masters follow no link in the path of a deleted file, so a link selects nothing.
+            if destroys, service.fileSystem.ownKey?.reachesFiles != false {
+                _ = try service.trail(path, mayEndInLink: true)
+            }
             let selection = try Selection(
                 files: DeletedFiles(service, at: path, seconds: seconds),
                 target: target?.resolve(service, .creating), prefix: [])

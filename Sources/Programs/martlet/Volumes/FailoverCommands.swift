@@ -25,8 +25,8 @@ struct VolumeDemote: ParsableCommand {
     mutating func run() throws {
         let argument = try PathArgument(path)
         let (path, last) = try cell.runTool("volume demote") { service, progress in
-            let path = try argument.resolve(service, .destroying)
-            var mirror = try Mirror(at: path, service, progress)
+            let (path, volume) = try argument.volume(service, .destroying)
+            var mirror = try Mirror(volume, service, progress)
             return (path, try mirror.demote())
         }
         if json { return print(json: ["volume": path.text, "snapshot": last.name]) }
@@ -58,13 +58,15 @@ struct VolumePromote: ParsableCommand {
             let admin = try cell.admin("volume promote")
             defer { admin.close() }
             let service = VolumeService(admin.fileSystem)
-            let path = try argument.resolve(service, .destroying)
-            var mirror = try Mirror(at: path, service, progress)
+            let (path, volume) = try argument.volume(service, .destroying)
+            var mirror = try Mirror(volume, service, progress)
             // Stored settings on a writable volume remain from an interrupted promotion.
             let settings = try service.sourceSettings(of: mirror.volume)
             let isResumed = mirror.volume.volume.mirror == nil && !settings.isEmpty
             let base = try isResumed ? nil : mirror.promote()
-            if !withoutSettings { try apply(settings, below: path, service) }
+            if !withoutSettings {
+                try apply(settings, below: path, root: volume.volume.root, service)
+            }
             if !settings.isEmpty { try service.keep([], for: mirror.volume) }
             let losses = try LostFiles(admin, all: true).within(path)
             if losses.count > 0 { Warnings.report("in the mirror, " + losses.cause) }
@@ -77,7 +79,9 @@ struct VolumePromote: ParsableCommand {
     }
 
     /// A volume whose settings are refused does not stop the others.
-    private func apply(_ all: [SourceSettings], below top: RemotePath, _ service: VolumeService)
+    private func apply(
+        _ all: [SourceSettings], below top: RemotePath, root: InodeID, _ service: VolumeService
+    )
         throws
     {
         let wait = try WaitOptions.parse([])
@@ -85,7 +89,7 @@ struct VolumePromote: ParsableCommand {
         for settings in all {
             let path = RemotePath(names: top.names + settings.names)
             do throws(MartletError) {
-                guard let directory = try settings.directory(below: top, service) else {
+                guard let directory = try settings.directory(below: root, service) else {
                     Warnings.report("the volume \(path.text) is not in the last snapshot")
                     continue
                 }
@@ -93,7 +97,7 @@ struct VolumePromote: ParsableCommand {
                     try VolumeConversion(creating: path, service, as: .process).wait(
                         wait, "volume promote")
                 }
-                try settings.apply(to: try service.volume(at: path), service)
+                try settings.apply(to: try service.volume(at: path, followsLinks: false), service)
             } catch {
                 if error.status == .interrupted || error.status == .unreachable { throw error }
                 failures.append("\(error)")

@@ -7,6 +7,7 @@ import Glibc
 import MartletKit
 import Mount
 import VolumeTools
+import Wire
 
 /// A relative path is on a mount. An absolute path is in the cell; it is tried as a path on a mount
 /// only if the cell has no live or deleted entry there. A path that names two different entries in
@@ -19,10 +20,6 @@ struct PathArgument {
         /// The command destroys something. An absolute path on a mount is only suggested, and no
         /// symbolic link of the cell is followed.
         case destroying
-        /// Like `destroying`, for a command that acts on the last component even if it is a link.
-        case destroyingEntry
-
-        fileprivate var destroys: Bool { self == .destroying || self == .destroyingEntry }
     }
     private enum Form {
         case absolute(RemotePath)
@@ -45,17 +42,25 @@ struct PathArgument {
         }
     }
 
-    /// The path in the cell.
+    /// The path in the cell. A command that destroys must look it up once, with `trail`.
     func resolve(_ service: VolumeService, _ use: Use = .existing) throws(MartletError)
         -> RemotePath
     {
         let path = try interpret(service, use)
-        guard use.destroys, service.fileSystem.ownKey?.reachesFiles != false else { return path }
-        if case .relative(let mounted) = form, let link = mounted.followedLink(in: text) {
+        if use == .destroying, service.fileSystem.ownKey?.reachesFiles != false,
+            case .relative(let mounted) = form, let link = mounted.followedLink(in: text)
+        {
             throw MartletError(symbolicLink: link.name)
         }
-        _ = try service.trail(path, mayEndInLink: use == .destroyingEntry)
         return path
+    }
+
+    /// The path in the cell, and the volume there.
+    func volume(_ service: VolumeService, _ use: Use = .existing) throws(MartletError)
+        -> (path: RemotePath, status: VolumeStatus)
+    {
+        let path = try resolve(service, use)
+        return (path, try service.volume(at: path, followsLinks: use != .destroying))
     }
 
     private func interpret(_ service: VolumeService, _ use: Use) throws(MartletError)
@@ -79,7 +84,7 @@ struct PathArgument {
             guard try service.find(RemotePath(names: probed)) == nil,
                 try DeletedFiles(service, at: path).list(ToolProgress()).isEmpty
             else { return path }
-            guard use.destroys else { return other }
+            guard use == .destroying else { return other }
             throw MartletError(
                 .notFound,
                 "\(path.text) does not exist in the cell. It is a path on a mount; if you mean "

@@ -77,7 +77,9 @@ struct VolumeReplicate: ParsableCommand {
             let target = VolumeService(far.fileSystem)
             var replicator = try VolumeReplicator(
                 from: .init(path, in: near.target.cell, called: nearName, service),
-                to: .init(mirror, in: far.target.cell, called: farName, target), progress)
+                to: .init(
+                    mirror, in: far.target.cell, called: farName, followsLinks: !force && !prune,
+                    target), progress)
             let losses = try MirrorLosses(at: mirror, far, patience: cell.interval)
             let summary = try replicator.run(
                 isForced: force, prunes: prune, lostFiles: losses.known)

@@ -47,7 +47,7 @@ struct SnapshotArguments: ParsableArguments {
         let path = try PathArgument(path)
         _ = try snapshotName(name, "the snapshot name")
         try cell.withVolumes(label, needs: key) { service in
-            let volume = try service.volume(at: path.resolve(service, use))
+            let volume = try path.volume(service, use).status
             let (text, snapshot) = try body(service, volume)
             json ? print(SnapshotReport([snapshot], of: volume), asJSON: true) : print(text)
         }
@@ -159,7 +159,7 @@ struct SnapshotList: ParsableCommand {
         }
         let path = try PathArgument(path)
         try cell.withVolumes("snapshot list", needs: .snapshots) { service in
-            let volume = try service.volume(at: path.resolve(service))
+            let volume = try path.volume(service).status
             print(SnapshotReport(try service.snapshots(of: volume), of: volume), asJSON: json)
             for outer in try service.chain(of: volume.volume.parent)
             where outer.snapshots > 0 && !json {
@@ -213,14 +213,16 @@ struct SnapshotSchedule: ParsableCommand {
         let locked = try lock.map { $0 == "none" ? 0 : try Amounts.seconds($0, of: "--lock") }
         try cell.withVolumes("snapshot schedule", needs: lock == nil ? .volumes : .admin) {
             service in
-            let status = try service.volume(at: path.resolve(service))
+            // Only the volume's present schedule tells whether the new one destroys snapshots.
+            let direct = Result { try path.volume(service, .destroying) }
+            let status = try ((try? direct.get()) ?? path.volume(service)).status
             if let locked, locked > status.volume.lockSeconds { try service.checkLock(locked) }
             var (volume, isLowered) = (status.volume, false)
             for case (let kind, let count?) in counts {
                 isLowered = isLowered || count < volume.schedule.kept[kind] || volume.mirror != nil
                 volume.schedule.kept[kind] = count
             }
-            if isLowered { _ = try path.resolve(service, .destroying) }
+            if isLowered { _ = try direct.get() }
             if let age { volume.schedule.maxAgeSeconds = age }
             volume.lockSeconds = locked ?? volume.lockSeconds
             try Self.checkLimit(of: volume)

@@ -39,7 +39,7 @@ struct SnapshotSend: ParsableCommand {
         }
         let (objects, bytes) = try arguments.cell.runTool("snapshot send", needs: .backup) {
             service, progress in
-            let volume = try service.volume(at: path.resolve(service))
+            let volume = try path.volume(service).status
             let sender = StreamSender(
                 try service.snapshot(name, of: volume),
                 from: try from.map { try service.snapshot($0, of: volume) }, of: volume,
@@ -91,9 +91,9 @@ struct SnapshotReceive: ParsableCommand {
             let admin = try cell.admin("snapshot receive")
             defer { admin.close() }
             let service = VolumeService(admin.fileSystem)
-            let path = try argument.resolve(service, force ? .destroying : .existing)
+            let (path, volume) = try argument.volume(service, force ? .destroying : .existing)
             var input = StandardInput(progress: progress)
-            var receiver = try StreamReceiver(at: path, isForced: force, service, progress) {
+            var receiver = try StreamReceiver(into: volume, isForced: force, service, progress) {
                 try input.read($0)
             }
             let result = try receiver.receive()

@@ -66,7 +66,7 @@ struct SnapshotDiff: ParsableCommand {
         let path = try PathArgument(path)
         let (report, progress) = try cell.runTool("snapshot diff", needs: .backup) {
             service, progress in
-            let volume = try service.volume(at: path.resolve(service))
+            let volume = try path.volume(service).status
             let changes = try PathChange.all(
                 in: volume, from: try service.snapshot(old, of: volume).id,
                 to: try new.map { try service.snapshot($0, of: volume).id }, service, progress)
@@ -101,11 +101,11 @@ struct SnapshotRestore: ParsableCommand {
     mutating func run() throws {
         let (argument, name) = (try PathArgument(path), name)
         let (path, part, safety) = try cell.runTool("snapshot restore") { service, progress in
-            let path = try argument.resolve(service, .destroyingEntry)
+            let path = try argument.resolve(service, .destroying)
             let part = try describing(path.text) { try TreePart(path, in: name, service) }
-            let snapshots = try service.snapshots(of: part.volume)
+            let snapshots = part.isWholeVolume ? try service.snapshots(of: part.volume) : []
             let earlier = TreeRestore.earlierStates(in: snapshots, target: part.snapshot)
-            if part.isWholeVolume, !earlier.isEmpty {
+            if !earlier.isEmpty {
                 Warnings.report(
                     "if this repeats an interrupted restore, the state that it saves is partly "
                         + "restored. Earlier restores saved "

@@ -121,8 +121,7 @@ struct VolumeSet: ParsableCommand {
         try cell.withVolumes("volume set") { service in
             // A shorter time purges deleted files, or drops changes.
             let mayDestroy = options.keepDeleted != nil || options.changes != nil
-            let path = try path.resolve(service, mayDestroy ? .destroying : .existing)
-            let volume = try service.volume(at: path)
+            let (path, volume) = try path.volume(service, mayDestroy ? .destroying : .existing)
             try options.reviewStorage(of: volume, at: path, service, isConfirmed: yes)
             try options.review(service)
             try service.configure(volume, options, asJSON: json)
@@ -149,7 +148,7 @@ struct VolumeList: ParsableCommand {
     mutating func run() throws {
         let path = try path.map(PathArgument.init(_:))
         try cell.withVolumes("volume list", needs: .listing) { service in
-            let one = try path.map { [try service.volume(at: $0.resolve(service))] }
+            let one = try path.map { [try $0.volume(service).status] }
             print(try VolumeReport(service, one), asJSON: json)
         }
     }
@@ -174,7 +173,7 @@ struct VolumeWaitCommand: ParsableCommand {
         let path = try PathArgument(path)
         let end = cell.deadline.map { _ in BootClock.now() + cell.interval }
         try cell.withVolumes("volume wait") { service in
-            let volume = try service.volume(at: path.resolve(service))
+            let volume = try path.volume(service).status
             var wait = VolumeWait(for: volume, service)
             try Waiting.until(patience: .infinity, "volume wait", shownBy: "martlet volume list") {
                 () throws(MartletError) in
@@ -204,8 +203,8 @@ struct VolumeRemove: ParsableCommand {
     mutating func run() throws {
         let argument = try PathArgument(path)
         let path = try cell.withVolumes("volume remove") { service in
-            let path = try argument.resolve(service, .destroying)
-            let conversion = try VolumeConversion(removing: path, service)
+            let (path, volume) = try argument.volume(service, .destroying)
+            let conversion = try VolumeConversion(removing: volume, service)
             if !wait.detach { try conversion.wait(wait, "volume remove") }
             return path
         }
