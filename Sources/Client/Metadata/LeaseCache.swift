@@ -79,7 +79,8 @@ final class LeaseCache: Sendable {
                 for _ in 0..<count {
                     let number = pendingOpens.begin()
                     masters.post(.open(inode), in: session, isUrgent: true) { [pendingOpens] in
-                        let isConfirmed = if case .outcome(.opened)? = $0 { true } else { false }
+                        let outcome = try? $0?.annotatedOutcome().outcome
+                        let isConfirmed = if case .opened? = outcome { true } else { false }
                         pendingOpens.end(number, inode, isConfirmed: isConfirmed)
                     }
                 }

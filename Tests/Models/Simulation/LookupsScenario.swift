@@ -46,7 +46,9 @@ final class LookupsScenario: StoryScenario, Scenario, @unchecked Sendable {
             try program.put(2, in: top)
         }
         switch story {
-        case .changedPath: changePath(other)
+        case .changedPath:
+            openFromLease(other)
+            changePath(other)
         case .racingChange: raceWithGrants(other)
         case .delegation: delegateLeasedDirectory()
         case .open: openBesideWriter(other)
@@ -83,6 +85,21 @@ final class LookupsScenario: StoryScenario, Scenario, @unchecked Sendable {
     }
 
     // MARK: Leases
+
+    /// The leader hears of a lasting open once, and not again when the lease ends.
+    private func openFromLease(_ other: Program) {
+        leasePath()
+        observer.process.sent = [:]
+        perform(observer) { [self] program in
+            let inode = try program.files.lookup(top, Program.name(2)).inode
+            handles.append(try program.files.open(inode, options: OpenOptions(read: true)).0)
+        }
+        wait(Self.second)
+        perform(other) { [self] in try $0.makeEmptyFile(77, in: top) }
+        let opens = observer.process.sent["open"] ?? 0
+        expect(opens == 1, "queries", "one open has sent \(opens) requests")
+        perform(observer) { [self] in $0.files.release(handles.removeLast()) }
+    }
 
     private func renewBetweenFlushes(_ other: Program) {
         leasePath()
