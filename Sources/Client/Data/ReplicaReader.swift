@@ -21,6 +21,8 @@ struct ReplicaReader: Sendable {
     }
     /// The number of attempts for a block whose replicas differ or are unavailable.
     private static let tries = 10
+    /// The rounds that blocks share before each is read alone.
+    private static let sharedTries = 4
 
     let source: BlockSource
     let files: FileMetadata
@@ -191,19 +193,7 @@ struct ReplicaReader: Sendable {
     func copies(of targets: [Target], _ deadline: @escaping @Sendable () -> Deadline)
         throws(FileError) -> [BlockCopies?]
     {
-        let reads = targets.map { $0.node.read(of: $0.block, at: $0.place) }
-        let calls = try source.replicas(of: reads, without: silent, deadline()).enumerated()
-            .flatMap { index, replicas in replicas.map { (index: index, replica: $0) } }
-        let answers = try contents(
-            of: calls.map { targets[$0.index] }, from: calls.map(\.replica), deadline(),
-            keep: BlockSum.init)
-        var known = targets.map { _ in [DiskID: BlockAnswer<BlockSum>]() }
-        for (call, answer) in zip(calls, answers) {
-            switch answer {
-            case .content, .damaged: known[call.index][call.replica.disk] = answer
-            case .outdated, .fenced, .unavailable: break
-            }
-        }
+        let known = try readCopies(of: targets, deadline())
         // A coded block needs requests of its own.
         let results = inParallel(
             Array(zip(targets, known)), threads: known.count(where: \.isEmpty) / 8
@@ -216,6 +206,32 @@ struct ReplicaReader: Sendable {
             }
         }
         return try results.map { (result) throws(FileError) in try result.get() }
+    }
+
+    /// The answers of the replicas that have returned their copies, or have found them damaged.
+    private func readCopies(of targets: [Target], _ deadline: Deadline) throws(FileError)
+        -> [[DiskID: BlockAnswer<BlockSum>]]
+    {
+        let reads = targets.map { $0.node.read(of: $0.block, at: $0.place) }
+        var calls = try source.replicas(of: reads, without: silent, deadline).enumerated()
+            .flatMap { index, replicas in replicas.map { (index: index, replica: $0) } }
+        var known = targets.map { _ in [DiskID: BlockAnswer<BlockSum>]() }
+        for round in 0..<Self.sharedTries where !calls.isEmpty {
+            // A backup refuses until it has learned of the set's last commit (C13).
+            if round > 0 { try deadline.pause(Limits.commitBeacon) }
+            let asked = exchange(&calls, with: [])
+            let answers = try contents(
+                of: asked.map { targets[$0.index] }, from: asked.map(\.replica), deadline,
+                keep: BlockSum.init)
+            for (call, answer) in zip(asked, answers) {
+                switch answer {
+                case .content, .damaged: known[call.index][call.replica.disk] = answer
+                case .unavailable: if source.routes.isHealthy(call.replica) { calls.append(call) }
+                case .outdated, .fenced: break
+                }
+            }
+        }
+        return known
     }
 
     /// The `known` answers belong to the first attempt.

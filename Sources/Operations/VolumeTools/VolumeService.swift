@@ -377,6 +377,19 @@ extension FileSystem {
             throw error
         }
     }
+
+    /// The same for many names, in shared round trips.
+    func find(_ places: [NamePlace]) throws -> [Attributes?] {
+        let replies = try askTogether(places.map { Query.lookup($0.parent, $0.name) })
+        return try zip(places, replies).map { place, reply -> Attributes? in
+            if case .failure(.notFound) = reply { return nil }
+            // The attributes of a directory that is delegated to another client need its recall.
+            guard case .entry(let found) = try reply.get() else {
+                return try find(place.name, in: place.parent)
+            }
+            return found.inode.isSnapshotList ? nil : found
+        }
+    }
 }
 
 extension Outcome {

@@ -26,6 +26,8 @@ final class SimProcess: SimClient, @unchecked Sendable {
     private(set) var isDead = false
     /// The number of requests sent, by name.
     var sent: [String: Int] = [:]
+    /// The longest chain of requests in which each was sent after the reply to the previous one.
+    private(set) var roundTrips = 0
     /// The stored bytes in requests and replies.
     var payloadBytes = 0
     /// Faults of a story: a change to each request, and the messages that never arrive.
@@ -40,6 +42,8 @@ final class SimProcess: SimClient, @unchecked Sendable {
     /// A request on its way.
     private struct Request {
         let connection: SimConnection
+        /// Its place in the chain of `roundTrips`.
+        let round: Int
         let isLast: @Sendable (Frame) -> Bool
         let receive: @Sendable (Result<Frame, TransportError>) -> Void
     }
@@ -131,7 +135,8 @@ final class SimProcess: SimClient, @unchecked Sendable {
         var frame = rewrite(frame)
         payloadBytes += frame.payloadLength
         frame.request = lastRequest
-        requests[lastRequest] = Request(connection: connection, isLast: isLast, receive: receive)
+        requests[lastRequest] = Request(
+            connection: connection, round: roundTrips + 1, isLast: isLast, receive: receive)
         let request = lastRequest
         plan(after: timeout) { [unowned self] in
             requests.removeValue(forKey: request)?.receive(.failure(.timedOut))
@@ -141,6 +146,7 @@ final class SimProcess: SimClient, @unchecked Sendable {
     func received(_ frame: Frame, from node: Int) {
         guard let request = requests[frame.request], request.connection.node == node else { return }
         if losesReply(frame) { return }
+        roundTrips = max(roundTrips, request.round)
         payloadBytes += frame.payloadLength
         if request.isLast(frame) { requests[frame.request] = nil }
         asHost { request.receive(.success(frame)) }

@@ -6,6 +6,7 @@
 //  diff      a diff is sorted, and lists exactly the names that came and went
 //  copy      a received, cloned or restored tree equals its source (V13)
 //  part      the restore of a directory or a file changes nothing outside it
+//  costs     the commands need few serial round trips (`TreeCosts`)
 
 import Base
 import Client
@@ -26,12 +27,14 @@ final class TreesScenario: StoryScenario, Scenario, @unchecked Sendable {
         let content: [String]
     }
     private let memory: Int
+    private let countsCosts: Bool
     private var admin: Program!
     private var files: FileSystem { admin.files }
     private var service: VolumeService { VolumeService(files, spill: SpillSpace(memory: memory)) }
 
     init(seed: UInt64, random: inout SeededRandom) {
         memory = [0, 1 << 10, 4 << 10, 16 << 20][Int(seed % 4)]
+        countsCosts = seed % 32 == 3
         super.init(title: "trees", masters: 1, clients: 3, random: &random)
         admin = libraryClient(2)
     }
@@ -49,6 +52,13 @@ final class TreesScenario: StoryScenario, Scenario, @unchecked Sendable {
 
     private func story() throws {
         let (source, mirror) = (try createVolume(0), try createVolume(1))
+        guard !countsCosts else {
+            var costs = TreeCosts(admin)
+            let excess = try costs.excess(from: source, to: mirror)
+            reached.insert("costs")
+            return expect(excess == nil, "costs", "round trips: \(excess ?? "")")
+        }
+        loseSomeChanges()
         let root = source.volume.root
         var states: [State] = []
         for round in 0..<4 {
@@ -72,6 +82,23 @@ final class TreesScenario: StoryScenario, Scenario, @unchecked Sendable {
         }
         for _ in 0..<3 { try restorePart(of: root, to: states[admin.random.below(4)]) }
         try sendCutFile(of: source, to: mirror, after: states[3])
+    }
+
+    /// Loses a few changes of names, or their replies. A batch must execute each once (M12).
+    private func loseSomeChanges() {
+        var (random, unanswered, losses) = (admin.random.fork(), Set<UInt64>(), 0)
+        admin.process.losesRequest = { frame in
+            guard case .change(let change)? = try? MetadataRequest(frame).body else { return false }
+            switch change {
+            case .create, .link, .unlink, .removeDirectory, .rename: break
+            default: return false
+            }
+            guard losses < 10, random.chance(1, of: 40) else { return false }
+            losses += 1
+            if losses % 2 == 0 { unanswered.insert(frame.request) }
+            return losses % 2 == 1
+        }
+        admin.process.losesReply = { unanswered.contains($0.request) }
     }
 
     /// Restores a name that the state has in a directory that still exists.
@@ -224,22 +251,11 @@ final class TreesScenario: StoryScenario, Scenario, @unchecked Sendable {
         throws
     {
         func stream(_ service: VolumeService) throws -> ArraySlice<UInt8> {
-            var bytes = ArraySlice<UInt8>()
-            _ = try StreamSender(
-                state.snapshot, from: base?.snapshot, of: volume, service, ToolProgress()
-            ).send(from: .start, holding: nil) { bytes += $0 }
-            return bytes
+            try service.stream(of: state.snapshot, from: base?.snapshot, in: volume)
         }
         func receive(_ bytes: ArraySlice<UInt8>) throws {
-            var rest = bytes
-            var receiver = try StreamReceiver(
-                into: service.volume(at: RemotePath("/file-1")), isForced: isForced, service,
-                ToolProgress()
-            ) { count in
-                defer { rest = rest.dropFirst(count) }
-                return Array(rest.prefix(count))
-            }
-            _ = try receiver.receive()
+            let mirror = try service.volume(at: RemotePath("/file-1"))
+            try service.receive(bytes, into: mirror, isForced: isForced)
         }
         let bytes = try stream(service)
         expect(try bytes == stream(VolumeService(files)), "budget", "the streams differ")

@@ -279,18 +279,8 @@ final class VolumesScenario: StoryScenario, Scenario, @unchecked Sendable {
         let source = try service.volume(at: RemotePath("/file-0"))
         let all = try service.snapshots(of: source)
         func send(_ index: Int, from base: Int?) throws(MartletError) -> VolumeSnapshot {
-            var stream = ArraySlice<UInt8>()
-            _ = try StreamSender(
-                all[index], from: base.map { all[$0] }, of: source, service, ToolProgress()
-            ).send(from: .start, holding: nil) { stream += $0 }
-            var receiver = try StreamReceiver(
-                into: service.volume(at: path), isForced: false, service, ToolProgress()
-            ) {
-                count in
-                defer { stream = stream.dropFirst(count) }
-                return Array(stream.prefix(count))
-            }
-            return try receiver.receive().snapshot
+            let stream = try service.stream(of: all[index], from: base.map { all[$0] }, in: source)
+            return try service.receive(stream, into: service.volume(at: path))
         }
         for (index, snapshot) in snapshots.prefix(3).enumerated() {
             if index == 2 {

@@ -262,7 +262,7 @@ private func expectNoFailure(
     func trees() async throws {
         try await expectNoFailure(
             "trees", from: 0, count: 64, batch: 4,
-            probes: ["added", "modified", "removed", "renamed", "repeated"],
+            probes: ["added", "costs", "modified", "removed", "renamed", "repeated"],
             rare: ["part-directory", "part-file", "part-missing"])
     }
 

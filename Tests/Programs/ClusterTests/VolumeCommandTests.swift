@@ -192,6 +192,9 @@ extension Cell {
                 "snapshot restore ann/d/ monday", "snapshot restore /home/ann/d link",
                 "volume destroy /home/ann/d --yes", "volume destroy ann/d/. --yes",
                 "snapshot remove ann/d s", "volume remove /home/ann/d",
+                "volume demote /home/ann/d", "volume set /home/ann/d --keep-deleted 0",
+                "deleted purge /home/ann/d/work",
+                "volume replicate /home/ann --to $MARTLET_CELL:/home/ann/d --prune",
             ] {
                 try cell.expect("cd mnt/home; m \(command)", 9, "is a symbolic link")
             }

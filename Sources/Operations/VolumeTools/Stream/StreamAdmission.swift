@@ -128,11 +128,9 @@ extension TreeDifference {
                 }
                 return NamePlace(parent: parent.inode, name: place.name)
             }
-            return try concurrently(work) { place in
-                try progress.check()
-                progress.add(objects: 1)
-                return try fileSystem.find(place.name, in: place.parent)
-            }
+            try progress.check()
+            defer { progress.add(objects: work.count) }
+            return try fileSystem.find(work)
         }
         let levels = SpillList<AtDepth<InodeValue<NamePlace>>>(space)
         try catalog.locations.scan { row in
