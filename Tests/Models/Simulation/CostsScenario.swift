@@ -19,9 +19,9 @@ import Wire
 final class CostsScenario: StoryScenario, Scenario, @unchecked Sendable {
     private enum Operation: CaseIterable {
         case idleSecond, query, sharedCreate, createWithData, syncedAppend, pacedAppend
-        case uncachedRead, lockAndUnlock
+        case uncachedRead, coldRead, lockAndUnlock
 
-        var repetitions: Int { self == .idleSecond ? 20 : 100 }
+        var repetitions: Int { self == .idleSecond ? 20 : self == .coldRead ? 3 : 100 }
 
         /// Upper bounds for all repetitions together, in the order of `Count`. They leave room for
         /// the differences between seeds. Lower them when an operation becomes cheaper.
@@ -34,6 +34,7 @@ final class CostsScenario: StoryScenario, Scenario, @unchecked Sendable {
             case .syncedAppend: [60, 910, 110, 490, 340]
             case .pacedAppend: [910, 1_330, 185, 1_200, 520]
             case .uncachedRead: [50, 300, 110, 50, 10]
+            case .coldRead: [950, 410, 55, 960, 85]
             case .lockAndUnlock: [1_670, 40, 210, 880, 620]
             }
         }
@@ -75,6 +76,7 @@ final class CostsScenario: StoryScenario, Scenario, @unchecked Sendable {
         }
         wait(.seconds(10))
         measure(.idleSecond) { wait(.seconds(Int64(Operation.idleSecond.repetitions))) }
+        measureColdReads()
         let table = ["counts of \(Count.allCases.map { "\($0)" })"] + rows
         expect(excesses.isEmpty, "costs", (excesses + table).joined(separator: "\n  "))
     }
@@ -119,17 +121,35 @@ final class CostsScenario: StoryScenario, Scenario, @unchecked Sendable {
             handles.append(
                 try program.files.open(handles[0].inode, options: OpenOptions(read: true)).0)
         }
+        measure(.uncachedRead, by: [observer]) { [self] in try read(page: $1, by: $0) }
+    }
+
+    private func read(page number: Int, by program: Program) throws {
         let pages = Operation.syncedAppend.repetitions + Operation.pacedAppend.repetitions
-        measure(.uncachedRead, by: [observer]) { [self] program, number in
-            // A read at the start of the file would trigger read-ahead.
-            let index = (number + 1) * 73 % pages
-            var bytes = [UInt8](repeating: 0, count: Self.page)
-            _ = try bytes.withUnsafeMutableBytes {
-                try program.files.read(
-                    handles[1], at: UInt64(index * Self.page), into: $0, isDirect: true)
-            }
-            expect(bytes == Program.content(index, length: Self.page), "errors", "wrong content")
+        // A read at the start of the file would trigger read-ahead.
+        let index = (number + 1) * 73 % pages
+        var bytes = [UInt8](repeating: 0, count: Self.page)
+        _ = try bytes.withUnsafeMutableBytes {
+            try program.files.read(
+                handles[1], at: UInt64(index * Self.page), into: $0, isDirect: true)
         }
+        expect(bytes == Program.content(index, length: Self.page), "errors", "wrong content")
+    }
+
+    /// The primary's read lease has lapsed before each of these reads.
+    private func measureColdReads() {
+        perform(observer) { [self] program in
+            let options = OpenOptions(read: true)
+            handles[1] = try program.files.open(handles[0].inode, options: options).0
+        }
+        wait(.seconds(3))
+        measure(.coldRead, by: [observer]) { [self] program, number in
+            try read(page: number, by: program)
+            program.sleep(.seconds(3))
+        }
+        // The lease takes a request to each backup and its answer. Timers hide these in the sum.
+        let (count, bound) = (messages[.replication] ?? 0, 4 * Operation.coldRead.repetitions)
+        if count > bound { excesses.append("coldRead: \(count) lease messages > \(bound)") }
     }
 
     private func measureLocks() {

@@ -102,6 +102,8 @@ package struct ChunkServerCore: NodeCore {
     var pending = PendingOperations()
     var clients = ClientTable()
     var load = DiskLoad()
+    /// The reads whose blocks wait for a lease, over all sets.
+    var finishedReads = 0
     /// The leader has sent a `PermitNotice`, which precedes its orders in a cell with volumes.
     package internal(set) var hasVolumes = false
     /// The last epoch of each set that was on the disk at the start. A set has taken the restarted

@@ -132,7 +132,7 @@ package struct SetReplica: Hashable, Sendable {
     var readLeases: [OpenReadLease] = []
     /// A new primary must not serve before this time, when older leases have expired (C11).
     var servesFrom = Instant.zero
-    /// The primary renews its read lease until this time.
+    /// The primary requests a read lease that lasts until this time.
     var leaseWanted = Instant.zero
     var leaseDue = Instant.zero
     /// The time at which an unanswered query or fetch is repeated.

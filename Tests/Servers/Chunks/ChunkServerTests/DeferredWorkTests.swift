@@ -15,15 +15,37 @@ import Wire
             cell.run(cell.now.next(multipleOf: Limits.leaseBeacon) - cell.now)
             for set in 1...sets {
                 cell.write(set: set, blocks: 1)
-                _ = cell.read(set: set, block: 0)
-                cell.run(.milliseconds(16) / Int64(sets))
+                for _ in 0..<2 {
+                    _ = cell.read(set: set, block: 0)
+                    cell.run(.milliseconds(8) / Int64(sets))
+                }
             }
             cell.counts = .init()
             cell.run(.seconds(1))
-            #expect(cell.counts.replicationFrames == sets * 4 * (1 + 4))
+            #expect(cell.counts.replicationFrames == sets * 4 * (1 + 1))
             return cell.counts.turns - cell.counts.syncs * 2
         }
         #expect(turns(afterUsing: 16) <= turns(afterUsing: 1) + 8)
+    }
+
+    @Test("The first read of an idle set reads the disk while it asks for one lease (C11)")
+    func coldRead() {
+        var cell = LargeCell(sets: 2)
+        cell.write(set: 1, blocks: 1)
+        cell.run(.seconds(1))
+        cell.counts = .init()
+        var cutOff = cell
+        let request = cell.read(set: 1, block: 0)
+        cell.run(.seconds(3))
+        #expect(cell.replies[request].flatMap { try? ReadReply($0) }?.status == .done)
+        #expect(cell.counts.reads == 1 && cell.counts.replicationFrames == 4)
+
+        cutOff.kill(1)
+        let unanswered = cutOff.read(set: 1, block: 0)
+        cutOff.run(.milliseconds(100))
+        #expect(cutOff.counts.reads == 1 && cutOff.replies[unanswered] == nil)
+        cutOff.run(.seconds(1))
+        #expect(cutOff.replies[unanswered].flatMap { try? ReadReply($0) }?.status == .notServing)
     }
 
     @Test("A backup refuses to read a write until it learns of the commit, which needs no traffic")

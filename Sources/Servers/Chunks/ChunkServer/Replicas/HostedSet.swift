@@ -1,6 +1,7 @@
 // One replica on this disk, with the client requests that wait for it.
 
 import Base
+import LogStore
 import Replication
 import Wire
 
@@ -57,7 +58,8 @@ struct HostedSet: Sendable {
     }
     mutating func placed(at place: LogNumber) { replica.placed(at: place) }
     mutating func askWhoIsFull(now: Instant) { replica.askWhoIsFull(now: now) }
-    mutating func keepLeaseWanted(now: Instant) { replica.keepLeaseWanted(now: now) }
+    mutating func keepLeaseWanted(now: Instant) -> Bool { replica.keepLeaseWanted(now: now) }
+    mutating func renewsLease(now: Instant) -> Bool { replica.renewsLease(now: now) }
 
     /// Updates the table's count of unacknowledged bytes. Returns true if a peer has fewer now.
     mutating func recharge(_ peers: inout PeerTable) -> Bool {
@@ -87,18 +89,25 @@ struct PendingTrims: Sendable {
 
 /// The reads of one set that wait for the primary's lease (C11).
 struct LeaseWait: Sendable {
-    private var reads: [HeldRead] = []
+    enum Read: Sendable {
+        case unread(HeldRead)
+        /// The disk was faster than the backups.
+        case finished(ReadUnderWay, [StoredBlock])
+    }
+    static let limit = Interval.milliseconds(500)
+
+    private var reads: [Read] = []
     /// The time at which the reads are refused or served as on a backup; nil if none waits.
     private(set) var deadline: Instant?
     /// The last wait ended without a lease.
     private(set) var hasFailed = false
 
-    mutating func hold(_ read: HeldRead, now: Instant) {
-        if deadline == nil { deadline = now + .milliseconds(500) }
+    mutating func hold(_ read: Read, now: Instant) {
+        if deadline == nil { deadline = now + Self.limit }
         reads.append(read)
     }
     mutating func noteLease() { hasFailed = false }
-    mutating func end(hasLease: Bool) -> [HeldRead] {
+    mutating func end(hasLease: Bool) -> [Read] {
         (deadline, hasFailed) = (nil, !hasLease)
         return exchange(&reads, with: [])
     }

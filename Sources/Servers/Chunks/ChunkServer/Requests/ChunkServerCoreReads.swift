@@ -1,7 +1,7 @@
 // Reads. Who may answer, and what:
 //
 //  primary, serving       its committed state, while its backups' lease holds (C11); a read that
-//                         finds none waits until it is renewed
+//                         finds none requests it, and reads the disk meanwhile
 //  any copy               if the request allows it: what is committed there, when that is all
 //                         that the client can know of (close-to-open); so too a primary whose
 //                         backups no longer answer
@@ -114,18 +114,20 @@ extension ChunkServerCore {
                 sets[index].trims.hold((asker, request))
                 return logCuts(context, request.chunk, index)
             }
-            if hasLease {
-                sets[index].leaseWait.noteLease()
-                sets[index].keepLeaseWanted(now: now)
+            if hasLease { sets[index].leaseWait.noteLease() }
+            let hasFailed = sets[index].leaseWait.hasFailed
+            // The index answers a query for sizes at once, with no later check of the lease.
+            if hasLease || request.count > 0 && !hasFailed {
+                wantLease(index)
                 return readDisk(
                     ReadUnderWay(
                         asker: asker, request: request, set: index, epoch: epoch,
                         through: committed))
             }
-            guard request.backupFrom != nil, sets[index].leaseWait.hasFailed else {
-                return awaitLease(asker, request, index)
+            guard request.backupFrom != nil, hasFailed else {
+                return awaitLease(.unread((asker, request)), index)
             }
-            step(index, .wantLease)
+            wantLease(index)
         }
         guard let number = request.backupFrom else {
             return refuse(asker, refusal(context, index) ?? .notServing, index)
@@ -165,17 +167,36 @@ extension ChunkServerCore {
         guard let deadline = sets[index].leaseWait.deadline else { return }
         let hasLease = sets[index].replica.hasLease(now: now)
         guard hasLease || !sets[index].isServing || deadline <= now else { return }
-        for read in sets[index].leaseWait.end(hasLease: hasLease) {
-            if hasLease || read.request.backupFrom != nil {
-                startRead(read.asker, read.request, index)
-            } else {
-                refuse(read.asker, .notServing, index)
+        for waiting in sets[index].leaseWait.end(hasLease: hasLease) {
+            switch waiting {
+            case .unread(let read): resume(read, hasLease: hasLease, index)
+            case .finished(let read, let blocks):
+                finishedReads -= 1
+                if hasLease, read.epoch == sets[index].replica.promised {
+                    replyIfAllowed(read, blocks)
+                } else {
+                    resume((read.asker, read.request), hasLease: hasLease, index)
+                }
             }
         }
     }
 
-    private mutating func awaitLease(_ asker: Asker, _ request: ReadRequest, _ index: Int) {
-        sets[index].leaseWait.hold((asker, request), now: now)
+    private mutating func resume(_ read: HeldRead, hasLease: Bool, _ index: Int) {
+        guard hasLease || read.request.backupFrom != nil else {
+            return refuse(read.asker, .notServing, index)
+        }
+        startRead(read.asker, read.request, index)
+    }
+
+    /// Requests the lease, or its renewal.
+    private mutating func wantLease(_ index: Int) {
+        if sets[index].keepLeaseWanted(now: now) { step(index, .tick) }
+    }
+
+    private mutating func awaitLease(_ read: LeaseWait.Read, _ index: Int) {
+        sets[index].leaseWait.hold(read, now: now)
+        // Requests that are under way serve this read too. Their timer also ends its wait.
+        if sets[index].renewsLease(now: now + LeaseWait.limit + Limits.leaseBeacon) { return }
         step(index, .wantLease)
     }
 
@@ -185,6 +206,8 @@ extension ChunkServerCore {
         return first..<first + min(Int(request.count), Self.blocksPerRead)
     }
     private static var blocksPerRead: Int { 16 }
+    /// Bounds the memory for blocks that wait for a lease. Further ones are read again (S10).
+    private static var mostFinishedReads: Int { 32 }
 
     private mutating func readDisk(_ read: ReadUnderWay) {
         let request = read.request
@@ -234,13 +257,23 @@ extension ChunkServerCore {
             return finishCopy(request, blocks, to: primary, epoch, set)
         default: return
         }
+        replyIfAllowed(read, blocks)
+    }
+
+    private mutating func replyIfAllowed(_ read: ReadUnderWay, _ blocks: [StoredBlock]) {
         if let epoch = read.epoch {
             // Tested after the data was read (C11).
             let state = sets[read.set].readState(now: now)
             guard sets[read.set].isServing, state.epoch == epoch else {
                 return refuse(read.asker, .notServing, read.set)
             }
-            guard state.hasLease else { return awaitLease(read.asker, read.request, read.set) }
+            guard state.hasLease else {
+                guard finishedReads < Self.mostFinishedReads else {
+                    return awaitLease(.unread((read.asker, read.request)), read.set)
+                }
+                finishedReads += 1
+                return awaitLease(.finished(read, blocks), read.set)
+            }
         } else if !read.request.readsShard {
             let first = read.request.backupFrom ?? .none
             guard mayServeReads(read.set, from: first) else {

@@ -175,14 +175,25 @@ extension SetReplica {
 
     mutating func wantLease() {
         guard isServing else { return }
-        keepLeaseWanted(now: now)
+        _ = keepLeaseWanted(now: now)
     }
-    /// Keeps the lease renewed after a read was answered. The renewal timer is already running.
-    package mutating func keepLeaseWanted(now: Instant) { leaseWanted = now + Limits.leaseIdle }
+    /// Notes a read without a step. Returns true if a step must follow, to start the requests.
+    package mutating func keepLeaseWanted(now: Instant) -> Bool {
+        let wasRenewing = renewsLease(now: now)
+        leaseWanted = now + Limits.leaseIdle
+        return !wasRenewing && renewsLease(now: now)
+    }
 
-    var keepsLease: Bool { phase == .serving && leaseWanted > now && !peers.isEmpty }
+    /// Whether the lease is still being requested. That ends when all voters have granted a request
+    /// that is no older than the last read, so a lone read costs one round of messages.
+    package func renewsLease(now: Instant) -> Bool {
+        let wanted = leaseWanted
+        guard phase == .serving, wanted > now else { return false }
+        return peers.contains { $0.isVoter && $0.leaseUntil < wanted }
+    }
+    var keepsLease: Bool { renewsLease(now: now) }
 
-    /// Renews the lease before it expires, but only while clients read.
+    /// Requests the lease, at most once in each `Limits.leaseBeacon`.
     mutating func keepLease() {
         guard keepsLease, leaseDue <= now else { return }
         leaseDue = now.next(multipleOf: Limits.leaseBeacon)
