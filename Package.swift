@@ -188,7 +188,8 @@ let folders: [[Target]] = [
         tests("BaseTests", "Base", optimized: true),
         tests("BlocksTests", "Base", "Blocks", optimized: true),
         tests("WireTests", "Base", "MasterState", "Wire"),
-        tests("TransportTests", "Base", "Wire", "Transport", nioCore, nioPosix, nioSSL)),
+        tests(
+            "TransportTests", "Base", "Platform", "Wire", "Transport", nioCore, nioPosix, nioSSL)),
     folder(
         "Tests/Metadata",
         tests("MasterStateTests", "Base", "FileTree", "MasterState")),

@@ -38,6 +38,10 @@ UPGRADE = r"Scenario\.older"
 HAS_LONG_FORM = r"Scenario\.isFull|MARTLET_ALL"
 HAS_NO_SHORT_FORM = r"\.enabled\(if: .*(Scenario\.(isFull|older)|runsAll)"
 FULL = "MARTLET_ALL=1"
+# The threads of a large host, with every accepted connection of a master on a socket thread.
+LARGE_HOST = ("MARTLET_CORES=16", "MARTLET_SOCKET_THREADS=2")
+# The thread sanitizer slows a program tenfold, so it runs only these suites.
+SANITIZED_SUITES = re.compile(r"ClusterTests\.(Key|Lock|Membership|Operator)Tests|NodeTests")
 
 # Debian 12 has no ruff, and its S3 clients predate the checksums that are sent today.
 LINTERS = "install_python lint 'ruff~=0.17.0' 'mypy~=2.5.0'"
@@ -101,13 +105,15 @@ def short_job_name(test: Test) -> str:
     return test.group if test.module == CLUSTER else test.module
 
 
-def short_tests(tests: Iterable[Test], bundle: Job = swift.BUNDLE) -> list[Job]:
+def short_tests(
+    tests: Iterable[Test], bundle: Job = swift.BUNDLE, variables: Iterable[str] = ()
+) -> list[Job]:
     usual = [test for test in tests if not (test.find(SCENARIO) or test.find(HAS_NO_SHORT_FORM))]
     jobs = []
     for name, members in grouped(usual, short_job_name).items():
         is_whole_module = len(members) == sum(test.module == name for test in TESTS)
         pattern = rf"{name}\." if is_whole_module else ""
-        jobs.append(tests_job(name, members, builds=(bundle,), pattern=pattern))
+        jobs.append(tests_job(name, members, *variables, builds=(bundle,), pattern=pattern))
     return sorted(
         jobs, key=lambda j: (j.load is Load.ALONE, not LONG_JOBS.search(j.name), -j.tests)
     )
@@ -154,6 +160,16 @@ def upgrade() -> Job:
     release = Job(f"release {commit}", ("tools/testing/release", commit), Load.BUILD)
     job = tests_job(commit, tests, f"MARTLET_OLDER={commit}", builds=(swift.BUNDLE, release))
     return replace(job, reads=(*job.reads, "tools/testing/release"))
+
+
+def threads() -> Iterator[Job]:
+    tests = [test for test in TESTS if test.module in (CLUSTER, "NodeTests", "ClientTests")]
+    # A change of the manual must not invalidate this stage.
+    tests = [test for test in tests if test.suite != "TutorialTests"]
+    for job in short_tests(tests, variables=LARGE_HOST):
+        yield replace(job, name=f"threads.{job.name}")
+        if SANITIZED_SUITES.fullmatch(job.name):
+            yield swift.sanitized(job)
 
 
 def page() -> Iterator[Job]:
@@ -284,6 +300,13 @@ def table(tree: Tree) -> list[Stage]:
             "the long forms of other tests: failovers, restarts of mounts, and models",
             tuple(at_full_length(is_long)),
             needs=cells,
+        ),
+        Stage(
+            "threads",
+            "the cluster tests with the threads of a large host, some under the thread sanitizer",
+            tuple(threads()),
+            needs=cells,
+            installs=(S3_CLIENTS, "unpack_prometheus"),
         ),
         Stage(
             "s3",

@@ -7,7 +7,7 @@ its run reports fewer tests than were found.
 import re
 import shlex
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import cache
 
 from .jobs import PROGRAMS, ROOT, Job, Load
@@ -177,4 +177,32 @@ def tests_job(
         builds=(*builds, *BUILDS.get(module, ())),
         tests=len(tests),
         starts_cells=module == CLUSTER,
+    )
+
+
+def sanitized(job: Job) -> Job:
+    """Runs Martlet's code in a job of tests under the thread sanitizer. Any report fails the job.
+
+    Cluster tests get a sanitized program. Other tests contain the code that they test.
+    """
+    folder = ".build/sanitized"
+    product = "martlet" if job.starts_cells else "martletPackageTests"
+    if job.starts_cells:
+        command = ["env", f"MARTLET={ROOT}/{folder}/release/martlet", *job.command]
+    else:
+        command = [word.replace(PROGRAMS, f"{folder}/release") for word in job.command]
+    options = ("--scratch-path", folder, "--sanitize=thread", "--product", product)
+    making = ("env", "MARTLET_TESTS=NodeTests", "tools/build", *options)
+    # The servers of a cell write their reports to files, because no test reads their exit codes.
+    script = """reports=$(mktemp -d) status=0
+        chmod 1777 "$reports"
+        TSAN_OPTIONS=log_path=$reports/report "$@" || status=$?
+        rmdir "$reports" 2>/dev/null || { cat "$reports"/*; status=1; }
+        exit $status"""
+    return replace(
+        job,
+        name=f"sanitized.{job.name}",
+        command=(*shell(script), "-", *command),
+        load=Load.ALONE,
+        builds=(*job.builds, Job(f"sanitized {product}", making, Load.BUILD)),
     )

@@ -57,6 +57,10 @@ package protocol ServerConnector: Sendable {
     func open(
         _ address: PeerAddress, expects: @escaping @Sendable (PeerIdentity) -> Bool,
         result: @escaping @Sendable (Result<any ServerConnection, TransportError>) -> Void)
+    /// Like `open(_:expects:result:)`, for a connection that carries file data.
+    func open(
+        chunkServer server: ServerID, at address: PeerAddress,
+        result: @escaping @Sendable (Result<any ServerConnection, TransportError>) -> Void)
     /// Ends every connection.
     func shutDown()
 }
@@ -64,13 +68,17 @@ extension ServerConnector {
     /// Half of the process's descriptors. The upper bound limits the memory for buffers.
     package var connectionLimit: Int { min(max(Dialer.descriptorLimit / 2, 1), 512) }
 
-    func open(
+    package func open(
         chunkServer server: ServerID, at address: PeerAddress,
         result: @escaping @Sendable (Result<any ServerConnection, TransportError>) -> Void
     ) {
-        open(
-            address, expects: { $0.role == .chunkServer && $0.node == server.rawValue },
-            result: result)
+        open(address, expects: { $0.isChunkServer(server) }, result: result)
+    }
+}
+
+extension PeerIdentity {
+    fileprivate func isChunkServer(_ server: ServerID) -> Bool {
+        role == .chunkServer && node == server.rawValue
     }
 }
 
@@ -90,5 +98,13 @@ extension Dialer: ServerConnector {
         connect(to: address, expects: expects) { outcome in
             result(outcome.map { connection in connection })
         }
+    }
+    package func open(
+        chunkServer server: ServerID, at address: PeerAddress,
+        result: @escaping @Sendable (Result<any ServerConnection, TransportError>) -> Void
+    ) {
+        connectForData(
+            to: address, expects: { $0.isChunkServer(server) },
+            result: { outcome in result(outcome.map { connection in connection }) })
     }
 }

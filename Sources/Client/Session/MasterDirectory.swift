@@ -51,13 +51,13 @@ struct MasterDirectory {
 extension Dialer {
     /// Creates a dialer with a random client identity.
     package convenience init(clientOf cell: CellID, _ keys: KeyRing) {
-        self.init(credentials: Self.client(of: cell, keys), loops: Self.clientLoops)
+        self.init(credentials: Self.client(of: cell, keys), loops: EventLoops.forData)
     }
     /// The same, but a failure to start a thread is an error.
     package static func start(clientOf cell: CellID, _ keys: KeyRing) throws(ClientError) -> Dialer
     {
         do throws(ThreadError) {
-            return try Dialer(starting: client(of: cell, keys))
+            return try Dialer(starting: client(of: cell, keys), loops: EventLoops.forData)
         } catch {
             throw .local(error.description)
         }

@@ -22,10 +22,10 @@ package enum Memory {
         set(mappingThreshold, to: 1 << 20)
     }
     /// For a process with many threads, before they start. Each arena keeps its own free memory,
-    /// and the default is eight arenas for each core.
+    /// and the default is eight arenas for each core. Here, an arena needs two cores and 2 GiB.
     package static func limitArenas() {
-        let cores = sysconf(Int32(_SC_NPROCESSORS_ONLN))
-        set(maxArenas, to: Int32(min(max(cores / 4, 2), 4)))
+        let arenas = min(Resources.cores / 2, Int(Resources.memory >> 31))
+        set(maxArenas, to: Int32(min(max(arenas, 2), 32)))
     }
     /// Whether a new thread leaves enough address space (ulimit -v) for a client's buffers. Swift
     /// aborts when an allocation fails, so the thread must be refused before that.

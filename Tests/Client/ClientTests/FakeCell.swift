@@ -25,7 +25,6 @@ private final class FakeServer: LinkOwner {
         self.delay = delay
         self.handle = handle
     }
-    func admit(_ peer: ProvenPeer) -> Refused? { nil }
     func linkOpened(_ link: Link) {}
     func linkReceived(_ frame: Frame, on link: Link) {
         guard let delay = delay(frame) else { return answer(frame, on: link) }

@@ -46,7 +46,7 @@ final class EchoServer: LinkOwner, Sendable {
         try? group.syncShutdownGracefully()
     }
 
-    func admit(_ peer: ProvenPeer) -> Refused? { refusal }
+    func admit(_ peer: ProvenPeer, on link: Link) { link.decide(refusal: refusal) }
     func linkOpened(_ link: Link) {}
     func linkReceived(_ frame: Frame, on link: Link) {
         switch frame.head.first.map({ Character(UnicodeScalar($0)) }) {

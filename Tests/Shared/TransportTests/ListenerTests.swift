@@ -32,7 +32,7 @@ struct ListenerTests {
         defer { server.stop() }
         let address = try server.listen(connectionLimit: 2)
         let credentials = Credentials(identity: identity(), keys: KeyRing(key))
-        let dialer = Dialer(credentials: credentials, loops: 2)
+        let dialer = Dialer(credentials: credentials)
         defer { dialer.shutDown() }
         let connections = try (0..<2).map { _ in try dialer.connect(to: address) }
         guard case .refused(.overloaded, let text)? = connect(address) else {
@@ -40,22 +40,8 @@ struct ListenerTests {
             return
         }
         #expect(text.contains("limit of 2 connections"))
-        // The accepted connections still work, each on its own event loop.
-        let threads = Waiting()
         for connection in connections {
-            connection.start(Frame(kind: .readRequest, head: [1]), timeout: .seconds(5)) {
-                if case .success = $0 { threads.add(pthread_self()) }
-            }
-        }
-        #expect(Set(threads.wait(for: 2)).count == 2)
-    }
-    private final class Waiting: Sendable {
-        private let threads = Mutex<[pthread_t]>([])
-
-        func add(_ thread: pthread_t) { threads.withLock { $0.append(thread) } }
-        func wait(for count: Int) -> [pthread_t] {
-            for _ in 0..<5_000 where threads.withLock({ $0.count }) < count { usleep(1_000) }
-            return threads.withLock { $0 }
+            _ = try connection.call(Frame(kind: .readRequest, head: [1]), timeout: .seconds(5))
         }
     }
 

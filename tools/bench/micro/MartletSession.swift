@@ -82,8 +82,6 @@ final class MartletSession: LoadSession, LinkOwner, @unchecked Sendable {
         if link.expectFlush() { link.eventLoop.execute { link.flush() } }
     }
 
-    func admit(_ peer: ProvenPeer) -> Refused? { nil }
-
     func linkOpened(_ link: Link) {
         call(numbered(.openSession(nonce: .random(in: 1 ... .max), label: "bench"))) {
             guard case .session(let session, _) = $0 else { fail("no session: \($0)") }

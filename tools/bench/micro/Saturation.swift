@@ -52,7 +52,12 @@ final class Saturation: @unchecked Sendable {
         let first = try connect(loop)
         shared.directory = try call(first, .makeDirectory, newName(), in: 1)
         shared.names = (0..<names).map { _ in newName() }
-        for name in shared.names { _ = try call(first, .create, name, in: shared.directory) }
+        for start in stride(from: 0, to: names, by: 512) {
+            let created = shared.names[start...].prefix(512).map {
+                begin(first, .create, $0, in: shared.directory)
+            }
+            try EventLoopFuture.andAllSucceed(created, on: loop).wait()
+        }
         while let words = readLine()?.split(separator: " ") {
             guard words.count >= 4, ["lookups", "creates"].contains(words[0]),
                 let connections = Int(words[1]), let depth = Int(words[2]),
@@ -85,9 +90,16 @@ final class Saturation: @unchecked Sendable {
         _ session: any LoadSession, _ operation: NameOperation, _ name: [UInt8],
         in directory: UInt64
     ) throws -> UInt64 {
+        try begin(session, operation, name, in: directory).wait()
+    }
+
+    private func begin(
+        _ session: any LoadSession, _ operation: NameOperation, _ name: [UInt8],
+        in directory: UInt64
+    ) -> EventLoopFuture<UInt64> {
         let inode = loop.makePromise(of: UInt64.self)
         loop.execute { session.start(operation, name, in: directory) { inode.succeed($0) } }
-        return try inode.futureResult.wait()
+        return inode.futureResult
     }
 
     private func send(by client: Int, at start: NIODeadline) {

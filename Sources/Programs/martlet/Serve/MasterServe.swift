@@ -9,6 +9,7 @@ import MartletAdmin
 import MartletKit
 import Master
 import Node
+import Platform
 import Transport
 import Wire
 
@@ -92,6 +93,7 @@ struct MasterServe: ParsableCommand {
             disk: disk)
         let pages = WebPages(masters: masters.map(\.address.network), cell: cell, keys: keys)
         configuration.pages = { pages.answer($0, $1) }
+        configuration.socketThreads = try Self.socketThreads()
         if wallError { configuration.wallError = Self.readWallError(server.dir) }
         var master = MasterConfiguration(
             cell: cell, id: id, masters: masters, isJoining: join, goal: goal ?? 3,
@@ -121,6 +123,18 @@ struct MasterServe: ParsableCommand {
 
     static func setSizeBytes(_ text: String) throws(MartletError) -> Int {
         try Amounts.size(text, of: "--set-size", atLeast: 4 << 10)
+    }
+
+    /// For tests, MARTLET_SOCKET_THREADS gives every accepted connection to so many threads.
+    private static func socketThreads() throws(MartletError) -> SocketThreadPolicy {
+        guard let text = getenv("MARTLET_SOCKET_THREADS").map({ String(cString: $0) }) else {
+            return SocketThreadPolicy(cores: Resources.cores)
+        }
+        guard let count = Int(text), (0...SocketThreadPolicy.most).contains(count) else {
+            throw MartletError(
+                .usage, "MARTLET_SOCKET_THREADS must be from 0 to \(SocketThreadPolicy.most)")
+        }
+        return SocketThreadPolicy(forcing: count)
     }
 
     /// Where the others look for this master and where it listens may differ on purpose.

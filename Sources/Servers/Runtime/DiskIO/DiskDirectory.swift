@@ -122,7 +122,7 @@ struct DiskDirectory {
         let device: UInt64 = fstat(directory.number, &status) == 0 ? UInt64(status.st_dev) : 0
         return DiskInventory(
             files: files, capacity: min(most, free + used), limit: most,
-            kind: Hardware.kind(ofDevice: device), hostMemory: Hardware.memory,
+            kind: Hardware.kind(ofDevice: device), hostMemory: Resources.memory,
             isReadOnly: isReadOnly)
     }
 

@@ -171,19 +171,6 @@ package enum Hardware {
         return status[0] == ext4 || status[0] == xfs
     }
 
-    /// Bytes of physical memory, or the limit of the process's cgroup (version 2) if that is lower.
-    package static let memory: UInt64 = {
-        let pages = UInt64(max(0, sysconf(Int32(_SC_PHYS_PAGES))))
-        var bytes = pages * UInt64(getpagesize())
-        let entry = lines(of: "/proc/self/cgroup").first { $0.hasPrefix("0::") } ?? ""
-        var path = "/sys/fs/cgroup"
-        for name in [""] + entry.dropFirst(3).split(separator: "/") {
-            path += "/\(name)"
-            bytes = min(bytes, number(in: path + "/memory.max") ?? .max)
-        }
-        return bytes
-    }()
-
     private static func number(in path: String) -> UInt64? {
         lines(of: path).first.flatMap { UInt64($0) }
     }

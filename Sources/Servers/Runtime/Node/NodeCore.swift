@@ -38,7 +38,7 @@ package struct NodeSurroundings: Hashable, Sendable {
     package var connections: ConnectionCounts
     /// The resident memory of this process, as a share of the host's memory or the cgroup's limit.
     package var memoryPercent: UInt8 = 0
-    /// `LoopLoad.sustainedPercent` of the event loop.
+    /// `LoopLoad.sustainedPercent` of the event loop or of a socket thread, whichever is higher.
     package var busyPercent: UInt8 = 0
     /// The cell keys that this process accepts, newest first.
     package var keys: [CellKey] = []

@@ -1,10 +1,11 @@
 // The shell of a server: one event loop that owns one core, its disk and its connections.
 //
 // A turn collects all events since the last turn, steps the core once, executes its effects in
-// order, and flushes each connection once.
+// order, and flushes each connection once. A master on a large host leaves the sockets of most
+// accepted connections to `SocketThreads`.
 //
 // Invariants:
-//  1. Only the event loop accesses the core and the connections.
+//  1. Only the event loop accesses the core, and the connections that no socket thread has.
 //  2. The core is stepped at its wake time at the latest, and never after it has halted.
 //  3. No two live processes with the same identity are connected to this server (S8).
 //  4. Connections with a retired cell key or an invalid client key end within about a second.
@@ -31,32 +32,6 @@ private struct Admission {
     var isHopeless: Bool { !isIn && refusals.count * 2 > masters.count }
 }
 
-/// Passes completions from the disk's threads to the loop.
-private final class Mailbox: Sendable {
-    private struct State {
-        var events: [NodeEvent] = []
-        var wake: (@Sendable () -> Void)?
-    }
-    private let state = Locked(State())
-
-    func add(_ event: NodeEvent) {
-        let wake = state.withLock { state in
-            state.events.append(event)
-            return state.events.count == 1 ? state.wake : nil
-        }
-        wake?()
-    }
-    func open(_ wake: @escaping @Sendable () -> Void) { state.withLock { $0.wake = wake } }
-    /// Appends the completions to `events`. Both arrays keep their memory.
-    func move(to events: inout [NodeEvent]) {
-        state.withLock { state in
-            guard !state.events.isEmpty else { return }
-            events.append(contentsOf: state.events)
-            state.events.removeAll(keepingCapacity: true)
-        }
-    }
-}
-
 /// A running server. `start` creates one, and `stop` ends it.
 package final class NodeLoop: LinkOwner, @unchecked Sendable {
     private enum LinkUse {
@@ -74,12 +49,13 @@ package final class NodeLoop: LinkOwner, @unchecked Sendable {
     private let group: EventLoops
     private let eventLoop: any EventLoop
     private let dialer: Dialer
+    private let sockets: SocketThreads
     private let disk: PosixDisk
     private let logger: Logger
     private let halted: @Sendable (String) -> Void
     private let unusedDisks: @Sendable () -> [String]
     private let wallError: (@Sendable () -> Interval)?
-    private let mailbox: Mailbox
+    private let mailbox: Mailbox<NodeEvent>
     /// Virtual machines under one `--host` may use the same number for different file systems.
     private let fileSystemSalt: UInt64
     /// Like `address`, this is set once, before `start` returns.
@@ -101,12 +77,12 @@ package final class NodeLoop: LinkOwner, @unchecked Sendable {
     private var routes: [Peer: PeerRoute] = [:]
     @exclusivity(unchecked) private var uses: [ConnectionID: LinkUse] = [:]
     private var lastTag: UInt64 = 0
-    @exclusivity(unchecked) private var clients: [ConnectionID: Link] = [:]
+    @exclusivity(unchecked) private var clients: [ConnectionID: any NodeLink] = [:]
     @exclusivity(unchecked) private var budget = ClientBudget()
     private var meter = LoopMeter()
     private var load = LoopLoad()
     /// The links to flush at the end of the turn, in order of their first frame.
-    @exclusivity(unchecked) private var unflushed: [Link] = []
+    @exclusivity(unchecked) private var unflushed: [any NodeLink] = []
     private var admission: Admission
     private var gate = KeyGate()
     /// The connections that wait for metrics.
@@ -134,7 +110,7 @@ package final class NodeLoop: LinkOwner, @unchecked Sendable {
         makeCore: @escaping @Sendable (PeerAddress) -> sending HostedCore
     ) throws(NodeError) -> NodeLoop {
         Memory.keepFreed()
-        let mailbox = Mailbox()
+        let mailbox = Mailbox<NodeEvent>()
         let disk: PosixDisk
         do throws(StorageError) {
             disk = try PosixDisk(
@@ -153,7 +129,10 @@ package final class NodeLoop: LinkOwner, @unchecked Sendable {
                 network: configuration.network, socket: configuration.socket,
                 credentials: node.dialer.credentials, owner: node, counters: node.counters,
                 on: node.eventLoop, names: configuration.names,
-                pages: { [pages = configuration.pages] in node.answer($0, pages, $1) })
+                pages: { [pages = configuration.pages] request, reply in
+                    node.eventLoop.execute { node.answer(request, pages, reply) }
+                },
+                home: { node.sockets.home(for: $0, open: node.counters.statistics.open) })
             node.listener = listener
             node.address = configuration.advertisedAddress(of: listener)
         } catch {
@@ -161,7 +140,9 @@ package final class NodeLoop: LinkOwner, @unchecked Sendable {
             throw .transport(error)
         }
         let address = node.address
-        mailbox.open { node.eventLoop.execute { node.turn() } }
+        let wake: @Sendable () -> Void = { node.eventLoop.execute { node.turn() } }
+        mailbox.open(wake)
+        node.sockets.open(wake)
         let first = node.eventLoop.submit {
             node.core = makeCore(address)
             node.inbox.insert(.start(node.disk.inventory), at: 0)
@@ -173,7 +154,7 @@ package final class NodeLoop: LinkOwner, @unchecked Sendable {
     }
 
     private init(
-        _ configuration: ServerConfiguration, _ disk: PosixDisk, _ mailbox: Mailbox,
+        _ configuration: ServerConfiguration, _ disk: PosixDisk, _ mailbox: Mailbox<NodeEvent>,
         _ logger: Logger, _ halted: @escaping @Sendable (String) -> Void
     ) {
         self.disk = disk
@@ -195,6 +176,7 @@ package final class NodeLoop: LinkOwner, @unchecked Sendable {
             ? 0 : UInt64(Checksum(of: Array(Machine.bootID.utf8)).value) << 32
         group = EventLoops("server")
         eventLoop = group.next()
+        sockets = SocketThreads(configuration.socketThreads, logger: logger)
         dialer = Dialer(
             credentials: Credentials(identity: configuration.identity, keys: configuration.keys),
             on: eventLoop, counters: counters)
@@ -242,11 +224,13 @@ package final class NodeLoop: LinkOwner, @unchecked Sendable {
             self.wake?.task.cancel()
             self.polls.stop()
             listener?.close()
-            for link in self.links { link.close() }
+            for link in self.links { link.close(because: .closed("by this side")) }
+            self.sockets.stop()
             exchange(&self.reader, with: nil)?.close()
         }
         // These waits fail only if `stop` is called twice.
         try? closing.wait()
+        sockets.shutDown()
         disk.close()
         group.shutDown()
     }
@@ -275,6 +259,7 @@ extension NodeLoop {
     private func turn() {
         isTurnScheduled = false
         guard !isStopped, let core, polls.admitTurn() else { return }
+        takeSocketEvents()
         let received = inbox.count
         mailbox.move(to: &inbox)
         let time = currentTime
@@ -303,6 +288,7 @@ extension NodeLoop {
         unflushed.removeAll(keepingCapacity: true)
         budget.age(at: time.now)
         if budget.holdsClients || budget.isOver { holdBack() }
+        sockets.submit()
         scheduleWake(from: time.now)
         polls.endTurn(after: BootClock.now() - time.now)
     }
@@ -321,9 +307,9 @@ extension NodeLoop {
         surroundings.connections = ConnectionCounts(
             badFrames: counts.badFrames, refused: counts.refusedHandshakes)
         surroundings.memoryPercent = UInt8(
-            clamping: Measure.residentBytes * 100 / max(1, Hardware.memory))
+            clamping: Measure.residentBytes * 100 / max(1, Resources.memory))
         load.observe(busy: Measure.threadBusyTime, now: now)
-        surroundings.busyPercent = load.sustainedPercent
+        surroundings.busyPercent = max(load.sustainedPercent, sockets.busyPercent)
         surroundings.keys = dialer.credentials.keys.all
         if hosts.isReportDue(logHangs: core?.logHangs() ?? false, now: now) { reportHost() }
         hosts.expire(now: now)
@@ -343,7 +329,8 @@ extension NodeLoop {
         case .send(let peer, let frame):
             send(frame, to: peer, now)
         case .measured(let measures):
-            meter.hear(measures + [Measure(.fileSystemUsed, disk.space.used)], counters.statistics)
+            let own = [Measure(.fileSystemUsed, disk.space.used)] + sockets.measures
+            meter.hear(measures + own, counters.statistics)
         case .medium(let medium): disk.tune(for: medium)
         case .address(let peer, let address):
             if peer != Self.peer(identity) { route(peer).move(to: address) }
@@ -383,7 +370,7 @@ extension NodeLoop {
 
 // Keys.
 extension NodeLoop {
-    private var links: [Link] { routes.values.flatMap(\.links) + clients.values }
+    private var links: [any NodeLink] { routes.values.flatMap(\.links) + clients.values }
 
     private func admit(client: ProvenPeer) -> Refused? {
         guard client.keyID != 0 else { return nil }
@@ -403,13 +390,13 @@ extension NodeLoop {
         }
     }
 
-    private func reportKeys(on link: Link) {
+    private func reportKeys(on link: any NodeLink) {
         guard link.peer?.identity.role == .master else { return }
         link.send(KeyReport(fingerprints: dialer.credentials.keys.fingerprints).frame())
         link.flush()
     }
 
-    private func receiveKeyReport(_ frame: Frame, from peer: Peer, on link: Link) {
+    private func receiveKeyReport(_ frame: Frame, from peer: Peer, on link: any NodeLink) {
         do throws(DecodeError) {
             setRotating(peer, try KeyReport(frame).fingerprints.count > 1)
         } catch {
@@ -433,7 +420,7 @@ extension NodeLoop {
 // Host reports.
 extension NodeLoop {
     /// Reports to each connected master, or only on a new `link`.
-    private func reportHost(on link: Link? = nil) {
+    private func reportHost(on link: (any NodeLink)? = nil) {
         let wall = currentTime.wall
         let report = HostReport(
             wall: wall, lacksInodes: disk.space.lacksInodes, unusedDisks: unusedDisks(),
@@ -464,7 +451,7 @@ extension NodeLoop {
         (surroundings.encryption[peer], hasNewSurroundings) = (report, true)
     }
 
-    private func receiveHostReport(_ frame: Frame, on link: Link) {
+    private func receiveHostReport(_ frame: Frame, on link: any NodeLink) {
         guard let peer = link.peer else { return }
         do throws(DecodeError) {
             if frame.kind == .diskLabel {
@@ -496,7 +483,7 @@ extension NodeLoop {
             text: "all other servers of the cell are upgraded: upgrade martlet on this host")
     }
 
-    private func closeIfOutdated(_ link: Link) {
+    private func closeIfOutdated(_ link: any NodeLink) {
         guard let refusal = link.peer.flatMap(refusal(ofRelease:)) else { return }
         logger.info("closing the connection with \(link.name), which is not upgraded")
         link.refuse(refusal)
@@ -506,7 +493,7 @@ extension NodeLoop {
 // Sending.
 extension NodeLoop {
     private func send(_ frame: Frame, to peer: Peer, _ now: Instant) {
-        let link: Link?
+        let link: (any NodeLink)?
         switch peer {
         case .client(let connection):
             if let request = budget.answer(frame.request, of: connection),
@@ -523,7 +510,7 @@ extension NodeLoop {
         if let link { flushLater(link) }
     }
 
-    private func flushLater(_ link: Link) {
+    private func flushLater(_ link: any NodeLink) {
         if link.expectFlush() { unflushed.append(link) }
     }
 
@@ -537,7 +524,7 @@ extension NodeLoop {
         routes[peer] = route
         return route
     }
-    private func use(_ link: Link, _ use: LinkUse) {
+    private func use(_ link: any NodeLink, _ use: LinkUse) {
         lastTag += 1
         link.tag = ConnectionID(rawValue: lastTag)
         uses[link.tag] = use
@@ -558,7 +545,7 @@ extension NodeLoop {
         if meter.ask(scope, hear) { add(.measure(scope)) }
     }
     /// Any key gets the load, which /metrics also shows. A connection gets one reply in a turn.
-    private func tellMeasures(_ request: UInt64, _ link: Link) {
+    private func tellMeasures(_ request: UInt64, _ link: any NodeLink) {
         guard measuring.insert(link.tag).inserted else { return }
         measure(.load) { [self] measures in
             measuring.remove(link.tag)
@@ -602,7 +589,7 @@ extension NodeLoop {
 //   one poll has brought too many events                    no client is read until after the turn
 extension NodeLoop {
     /// A master handles fewer in a turn, so a backlog collects in its fair queue, not in sockets.
-    private static var eventsPerPoll: Int { 16_384 }
+    static var eventsPerPoll: Int { 16_384 }
     /// A client is held back when it has more unread reply bytes than this.
     private static var unreadReplies: Int { Limits.unsentBytes / 4 }
 
@@ -627,7 +614,7 @@ extension NodeLoop {
     /// Drops a frame or answers it with "busy" if necessary. Returns true if it must not reach the
     /// core.
     private func isTurnedAway(
-        _ frame: Frame, from connection: ConnectionID, key: UInt64, on link: Link
+        _ frame: Frame, from connection: ConnectionID, key: UInt64, on link: any NodeLink
     ) -> Bool {
         let isOverShare = budget.isOver(key: key)
         guard isOverShare || budget.isHeld(connection) && !link.isPaused else { return false }
@@ -645,9 +632,33 @@ extension NodeLoop {
     /// same identity. Its host may have lost power.
     private static var silence: TimeAmount { .seconds(3) }
 
+    package func admit(_ peer: ProvenPeer, on link: Link) {
+        link.decide(refusal: refusal(of: peer))
+    }
+    package func linkOpened(_ link: Link) { opened(link) }
+    package func linkReceived(_ frame: Frame, on link: Link) { receive(frame, on: link) }
+    package func linkClosed(_ link: Link, because error: TransportError) {
+        closed(link, because: error)
+    }
+
+    /// Handles what the socket threads have reported since the last turn.
+    private func takeSocketEvents() {
+        // The turn that is beginning takes these events, so they must not schedule another one.
+        isTurnScheduled = true
+        defer { isTurnScheduled = false }
+        sockets.takeEvents { link, event in
+            switch event {
+            case .proven(let peer):
+                if link.decide(on: peer, refusal: refusal(of: peer)) { opened(link) }
+            case .frame(let frame): receive(frame, on: link)
+            case .closed(let error): closed(link, because: error)
+            }
+        }
+    }
+
     /// Refuses outdated servers, invalid client keys, duplicate identities, and connections from
     /// this process itself.
-    package func admit(_ caller: ProvenPeer) -> Refused? {
+    private func refusal(of caller: ProvenPeer) -> Refused? {
         if let refusal = refusal(ofRelease: caller) {
             hosts.noteRefusal(of: caller, now: BootClock.now())
             return refusal
@@ -674,11 +685,12 @@ extension NodeLoop {
     }
 
     /// Registers a connection as belonging to a client or to a peer.
-    package func linkOpened(_ link: Link) {
+    private func opened(_ link: any NodeLink) {
         guard let proven = link.peer else { return }
         let identity = proven.identity
         if identity.role == .master {
             admission.isIn = true
+            sockets.exempt(link.remoteHost)
             // The report precedes all queued frames, so a candidate knows the clocks of its voters.
             reportHost(on: link)
         }
@@ -707,7 +719,7 @@ extension NodeLoop {
     }
 
     /// Queues a frame for the next turn.
-    package func linkReceived(_ frame: Frame, on link: Link) {
+    private func receive(_ frame: Frame, on link: any NodeLink) {
         switch uses[link.tag] {
         case .client(let connection, let key):
             if isTurnedAway(frame, from: connection, key: key, on: link) { return }
@@ -744,7 +756,7 @@ extension NodeLoop {
     }
 
     /// Unregisters a connection, and tells the core if it was a peer's last one.
-    package func linkClosed(_ link: Link, because error: TransportError) {
+    private func closed(_ link: any NodeLink, because error: TransportError) {
         switch uses.removeValue(forKey: link.tag) {
         case .client(let connection, _):
             clients[connection] = nil

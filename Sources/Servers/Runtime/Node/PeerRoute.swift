@@ -50,7 +50,7 @@ final class PeerRoute {
     private var configured: PeerAddress?
     private let dial: (Way, LaneName) -> Link
     private var lanes = [Lane](repeating: Lane(), count: LaneName.allCases.count)
-    private(set) var inbound: [Link] = []
+    private(set) var inbound: [any NodeLink] = []
     /// The number of connections that have completed their handshake.
     private(set) var openLinks = 0
 
@@ -81,7 +81,7 @@ final class PeerRoute {
     }
 
     /// Sends, queues or drops a frame. Returns the link that must be flushed.
-    func send(_ frame: Frame) -> Link? {
+    func send(_ frame: Frame) -> (any NodeLink)? {
         guard let address else {
             guard let link = inbound.last else { return nil }
             return Self.give(frame, to: link)
@@ -100,7 +100,7 @@ final class PeerRoute {
         if lanes[index].queuedBytes <= Limits.unsentBytes { lanes[index].queue.append(frame) }
         return nil
     }
-    static func give(_ frame: Frame, to link: Link) -> Link? {
+    static func give(_ frame: Frame, to link: any NodeLink) -> (any NodeLink)? {
         guard link.unsentBytes <= Limits.unsentBytes else {
             link.close(because: .closed("the peer does not read"))
             return nil
@@ -109,7 +109,7 @@ final class PeerRoute {
         return link
     }
 
-    func opened(_ link: Link, lane name: LaneName?) {
+    func opened(_ link: any NodeLink, lane name: LaneName?) {
         openLinks += 1
         guard let name else { return inbound.append(link) }
         let index = name.rawValue
@@ -123,7 +123,9 @@ final class PeerRoute {
     }
     /// After a failed attempt, dials the next way to the peer and keeps the queue. Returns false if
     /// no way remains.
-    func triesAnotherWay(than link: Link, lane name: LaneName, _ error: TransportError) -> Bool {
+    func triesAnotherWay(than link: any NodeLink, lane name: LaneName, _ error: TransportError)
+        -> Bool
+    {
         let index = name.rawValue
         guard let address, link.peer == nil, lanes[index].link === link else { return false }
         let next = lanes[index].way.map { $0.next(after: error, to: address) } ?? Way(to: address)
@@ -138,7 +140,7 @@ final class PeerRoute {
         return Way(to: configured)
     }
     /// Removes a closed link. Returns true if it was the peer's last open connection.
-    func closed(_ link: Link, lane name: LaneName?) -> Bool {
+    func closed(_ link: any NodeLink, lane name: LaneName?) -> Bool {
         if let name, lanes[name.rawValue].link === link {
             var lane = lanes[name.rawValue]
             lane.link = nil
@@ -159,5 +161,5 @@ final class PeerRoute {
         lanes[name.rawValue].wait == Limits.retryFirst
     }
     /// All connections in both directions, open or not.
-    var links: [Link] { lanes.compactMap(\.link) + inbound }
+    var links: [any NodeLink] { lanes.compactMap { $0.link as (any NodeLink)? } + inbound }
 }

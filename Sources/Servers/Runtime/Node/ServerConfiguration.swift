@@ -30,6 +30,7 @@ package struct ServerConfiguration: Sendable {
     package var host: String?
     /// Why the process does not use some of its disks.
     package var unusedDisks: @Sendable () -> [String] = { [] }
+    package var socketThreads = SocketThreadPolicy.none
     /// Offsets the wall clock, for tests.
     package var wallError: (@Sendable () -> Interval)?
 

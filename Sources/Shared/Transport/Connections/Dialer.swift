@@ -10,17 +10,16 @@ package import Wire
 
 /// Opens connections under one identity. Safe from any thread.
 package final class Dialer: Sendable {
-    /// The event loops of a client: one for every two cores, which leaves cores for compression
-    /// and checksums. Four loops can encrypt more than a link of 25 Gbit/s carries.
-    package static let clientLoops = min(max(System.coreCount / 2, 1), 4)
     /// The number of descriptors that this process may open.
     package static var descriptorLimit: Int { Int(getdtablesize()) }
 
     package let credentials: Credentials
     package let counters: TransportCounters
-    /// The loop of the links that `dial` makes. `connect` uses all loops of the dialer in turn.
+    /// The loop of all connections except those for file data.
     package let eventLoop: any EventLoop
     private let ownGroup: EventLoops?
+    /// The loops for file data; nil if that shares the loops of `ownGroup`.
+    private let dataGroup: EventLoops?
     private let secure: SecureSide
     private let resolver: HostResolver
 
@@ -28,21 +27,29 @@ package final class Dialer: Sendable {
     package convenience init(identity: PeerIdentity, keys: KeyRing) {
         self.init(credentials: Credentials(identity: identity, keys: keys))
     }
-    /// Starts the dialer's own event loops, each on a thread. The caller must call `shutDown`.
+    /// Like `init(starting:)`, but a failure to start a thread ends the process.
     package convenience init(
         credentials: Credentials, resolver: HostResolver = .system, loops: Int = 1
     ) {
-        let group = EventLoops("dialer", upTo: loops)
-        self.init(
-            credentials: credentials, on: group.next(), counters: TransportCounters(),
-            ownGroup: group, resolver: resolver)
+        do throws(ThreadError) {
+            try self.init(starting: credentials, resolver: resolver, loops: loops)
+        } catch {
+            error.exitProcess()
+        }
     }
-    /// Like `init(credentials:)`, for a process that must survive a failure to start the thread.
-    package convenience init(starting credentials: Credentials) throws(ThreadError) {
-        let group = try EventLoops(starting: "dialer", upTo: Self.clientLoops)
+    /// Starts the dialer's own event loops, of which up to `loops` carry file data. From four on,
+    /// the masters' replies have a further loop, so that they never wait behind data. The caller
+    /// must call `shutDown`.
+    package convenience init(
+        starting credentials: Credentials, resolver: HostResolver = .system, loops: Int
+    ) throws(ThreadError) {
+        let isDivided = loops >= 4
+        let group = try EventLoops(starting: "dialer", upTo: isDivided ? 1 : loops)
+        // Without a further thread, the data shares the first loop.
+        let data = isDivided ? try? EventLoops(starting: "dialer-data", upTo: loops) : nil
         self.init(
             credentials: credentials, on: group.next(), counters: TransportCounters(),
-            ownGroup: group)
+            ownGroup: group, dataGroup: data, resolver: resolver)
     }
     /// Uses an existing event loop.
     package convenience init(
@@ -52,17 +59,19 @@ package final class Dialer: Sendable {
     }
     private init(
         credentials: Credentials, on eventLoop: any EventLoop, counters: TransportCounters,
-        ownGroup: EventLoops?, resolver: HostResolver = .system
+        ownGroup: EventLoops?, dataGroup: EventLoops? = nil, resolver: HostResolver = .system
     ) {
         self.resolver = resolver
         self.credentials = credentials
         self.eventLoop = eventLoop
         self.counters = counters
         self.ownGroup = ownGroup
+        self.dataGroup = dataGroup
         secure = SecureSide(calling: credentials.keys)
     }
     /// Ends the dialer's own threads and every connection on them. Blocks; not for event loops.
     package func shutDown() {
+        dataGroup?.shutDown()
         ownGroup?.shutDown()
     }
 
@@ -143,8 +152,15 @@ package final class Dialer: Sendable {
         by way: Way, to address: PeerAddress, expects: (@Sendable (PeerIdentity) -> Bool)? = nil,
         result: @escaping @Sendable (Result<PeerConnection, TransportError>) -> Void
     ) {
-        let loop = ownGroup?.next() ?? eventLoop
-        connect(by: way, to: address, on: loop, expects: expects, result: result)
+        connect(by: way, to: address, on: eventLoop, expects: expects, result: result)
+    }
+    /// Like `connect(to:expects:result:)`, but uses the loops for file data in turn.
+    package func connectForData(
+        to address: PeerAddress, expects: (@Sendable (PeerIdentity) -> Bool)? = nil,
+        result: @escaping @Sendable (Result<PeerConnection, TransportError>) -> Void
+    ) {
+        let loop = (dataGroup ?? ownGroup)?.next() ?? eventLoop
+        connect(by: Way(to: address), to: address, on: loop, expects: expects, result: result)
     }
     private func connect(
         by way: Way, to address: PeerAddress, on eventLoop: any EventLoop,

@@ -7,21 +7,23 @@ package import Platform
 import Synchronization
 
 package final class EventLoops: Sendable {
-    private let loops: [any EventLoop]
-    private let turn = Atomic<Int>(0)
+    private struct State {
+        var loops: [any EventLoop]
+        var limit: Int
+        var turn = 0
+    }
+    /// The loops for the data of a client or a gateway: one for every two cores, which leaves cores
+    /// for compression and checksums.
+    package static let forData = min(max(Resources.cores / 2, 1), 16)
+
+    private let name: String
+    private let state: Locked<State>
     private let isShutDown = Atomic<Bool>(false)
 
-    /// Starts `count` loops, or as many as the system allows. Throws if it allows none.
+    /// Starts one loop. `next` starts further ones, up to `count` or as many as the system allows.
     package init(starting name: String, upTo count: Int = 1) throws(ThreadError) {
-        try Self.requireDescriptors(for: count, name)
-        let started = Monitor<[any EventLoop]>([])
-        let threads = try NamedThread.start(upTo: count, name) {
-            MultiThreadedEventLoopGroup.withCurrentThreadAsEventLoop { loop in
-                started.update { $0.append(loop) }
-            }
-        }
-        for thread in threads { thread.detach() }
-        loops = started.wait { $0.count == threads.count ? exchange(&$0, with: []) : nil }
+        self.name = name
+        state = Locked(State(loops: [try Self.startLoop(name)], limit: count))
     }
     /// Starts loops that the program cannot do without. A failure ends the process.
     package convenience init(_ name: String, upTo count: Int = 1) {
@@ -32,12 +34,23 @@ package final class EventLoops: Sendable {
         }
     }
 
+    private static func startLoop(_ name: String) throws(ThreadError) -> any EventLoop {
+        try requireDescriptors(name)
+        let started = Monitor<(any EventLoop)?>(nil)
+        try NamedThread(starting: name) {
+            MultiThreadedEventLoopGroup.withCurrentThreadAsEventLoop { loop in
+                started.update { $0 = loop }
+            }
+        }.detach()
+        return started.wait { $0.take() }
+    }
+
     /// NIO traps unless each loop gets three descriptors, which it opens itself.
     /// Another thread can still take them after this check, so the check includes some spare ones.
-    private static func requireDescriptors(for loops: Int, _ name: String) throws(ThreadError) {
+    private static func requireDescriptors(_ name: String) throws(ThreadError) {
         var opened: [Int32] = []
         defer { for descriptor in opened { close(descriptor) } }
-        while opened.count < 3 * loops + 8 {
+        while opened.count < 3 + 8 {
             let descriptor = open("/dev/null", O_RDONLY | O_CLOEXEC)
             guard descriptor >= 0 else {
                 if errno == EMFILE || errno == ENFILE { throw ThreadError(name: name, code: errno) }
@@ -49,12 +62,23 @@ package final class EventLoops: Sendable {
 
     /// Returns each loop in turn.
     package func next() -> any EventLoop {
-        loops[turn.wrappingAdd(1, ordering: .relaxed).oldValue % loops.count]
+        state.withLock { state in
+            if state.turn == state.loops.count, state.turn < state.limit {
+                if let loop = try? Self.startLoop(name) { state.loops.append(loop) }
+            }
+            if state.turn == state.loops.count { state.turn = 0 }
+            defer { state.turn += 1 }
+            return state.loops[state.turn]
+        }
     }
 
     /// Closes all channels and ends the threads. Blocks, so it must not run on one of the loops.
     package func shutDown() {
         guard !isShutDown.exchange(true, ordering: .relaxed) else { return }
+        let loops = state.withLock { state in
+            state.limit = 0
+            return state.loops
+        }
         // A loop fails only if it has already stopped.
         for loop in loops { try? loop.syncShutdownGracefully() }
     }

@@ -2,8 +2,10 @@
 //
 //  phase        event                     next
 //  waiting      connected                 handshake (the caller sends its hello)
-//  handshake    proofs verified           open; the owner gets `linkOpened`
-//  handshake    2 s passed                closed
+//  handshake    the caller is welcomed    open; the owner gets `linkOpened`
+//  handshake    the caller is proven      proven; the owner gets `admit`
+//  proven       the owner admits it       open; the owner gets `linkOpened`
+//  either       2 s passed                closed
 //  any          bad frame, refusal        leaving: notifies the peer, and ignores further input
 //  any          closed by this side       leaving, until TLS has shut down
 //  leaving      0.5 s passed              closed
@@ -26,13 +28,20 @@ package import Wire
 
 /// The user of a link. All calls are made on the link's event loop.
 package protocol LinkOwner: AnyObject, Sendable {
-    /// May refuse an authenticated caller before it counts as connected.
-    func admit(_ peer: ProvenPeer) -> Refused?
+    /// A caller is authenticated. The owner must call `link.decide`, now or later.
+    func admit(_ peer: ProvenPeer, on link: Link)
     /// The handshake is complete, and `link.peer` is set.
     func linkOpened(_ link: Link)
     func linkReceived(_ frame: Frame, on link: Link)
+    /// `unsentBytes` has fallen by `count`.
+    func linkSent(_ count: Int, on link: Link)
     /// The link has closed, possibly before it was open. Frames that were sent may be lost.
     func linkClosed(_ link: Link, because error: TransportError)
+}
+
+extension LinkOwner {
+    package func admit(_ peer: ProvenPeer, on link: Link) { link.decide(refusal: nil) }
+    package func linkSent(_ count: Int, on link: Link) {}
 }
 
 /// One connection; see the table above.
@@ -43,6 +52,7 @@ package final class Link: ChannelInboundHandler, @unchecked Sendable {
         case waiting
         indirect case calling(CallerHandshake)
         indirect case listening(ListenerHandshake)
+        indirect case proven(ProvenPeer)
         case open
         case leaving
         case closed
@@ -59,6 +69,8 @@ package final class Link: ChannelInboundHandler, @unchecked Sendable {
     /// Bytes that were given to `send` and have not reached the kernel, plus up to
     /// `trackedBatch` that may have.
     package var unsentBytes: Int { unsent }
+    /// The IP address of the other end, or "unix".
+    package var remoteHost: String { context?.remoteAddress?.hostAddress ?? "unix" }
     /// The time of the last read.
     @exclusivity(unchecked) package private(set) var lastRead = NIODeadline.now()
     /// Whether reading is paused for backpressure. A pause must not last much longer than a second,
@@ -130,6 +142,15 @@ package final class Link: ChannelInboundHandler, @unchecked Sendable {
     package var isOpen: Bool { if case .open = phase { true } else { false } }
     /// Whether the owner has received `linkClosed`.
     var isClosed: Bool { if case .closed = phase { true } else { false } }
+
+    /// Welcomes an authenticated caller, or refuses it. Does nothing if it has left meanwhile.
+    package func decide(refusal: Refused?) {
+        guard case .proven(let peer) = phase else { return }
+        if let refusal { return follow(.refuse(refusal)) }
+        reply(Welcome().frame())
+        // A failed write closes the link at once.
+        if case .proven = phase { follow(.done(peer)) }
+    }
 
     /// Queues a frame for the next `flush`. The frame is dropped unless the link is open. An
     /// oversized frame is dropped and logged, and the link stays open for other messages.
@@ -224,6 +245,7 @@ package final class Link: ChannelInboundHandler, @unchecked Sendable {
             promise.futureResult.whenComplete { [count] _ in
                 self.unsent -= count
                 self.queue.finishBatch()
+                self.owner?.linkSent(count, on: self)
                 self.flush()
             }
             context.writeAndFlush(NIOAny(next.buffer), promise: promise)
@@ -325,7 +347,7 @@ extension Link {
 
     private var isListening: Bool {
         switch phase {
-        case .calling, .listening, .open: true
+        case .calling, .listening, .proven, .open: true
         case .waiting, .leaving, .closed: false
         }
     }
@@ -337,9 +359,11 @@ extension Link {
             phase = .calling(handshake)
             follow(step)
         case .listening(var handshake):
-            let step = try handshake.receive(frame) { owner?.admit($0) }
+            let step = try handshake.receive(frame)
             phase = .listening(handshake)
             follow(step)
+        case .proven:
+            throw .invalid(field: "frame kind", value: UInt64(frame.kind.rawValue))
         case .open:
             switch frame.kind {
             case .hello, .challenge, .proof, .welcome:
@@ -359,9 +383,11 @@ extension Link {
         switch step {
         case .send(let frame):
             reply(frame)
-        case .done(let frame, let peer):
-            if let frame { reply(frame) }
+        case .proven(let peer):
             if case .listening(let handshake) = phase { pass = handshake.pass }
+            phase = .proven(peer)
+            owner?.admit(peer, on: self)
+        case .done(let peer):
             if case .calling(let handshake) = phase { pass = handshake.pass }
             self.peer = peer
             parser.headBound = Limits.frameHead
@@ -382,7 +408,7 @@ extension Link {
 
     private func endSlowHandshake() {
         switch phase {
-        case .calling, .listening:
+        case .calling, .listening, .proven:
             counters.refusedHandshakes.add(1, ordering: .relaxed)
             close(because: .silent(address: name, time: Limits.connectTimeout))
         case .waiting, .open, .leaving, .closed:
@@ -393,7 +419,7 @@ extension Link {
 
 extension Frame {
     /// Why no peer would accept this frame; nil if it is within the limits.
-    var sizeProblem: String? {
+    package var sizeProblem: String? {
         guard head.count > Limits.frameHead || payloadLength > Limits.framePayload else {
             return nil
         }

@@ -15,6 +15,16 @@ import NIOPosix
 import Synchronization
 import Wire
 
+/// An event loop that takes over accepted connections, with the owner of their links.
+package struct LinkHome: Sendable {
+    let eventLoop: any EventLoop
+    let owner: any LinkOwner
+
+    package init(_ eventLoop: any EventLoop, owner: any LinkOwner) {
+        (self.eventLoop, self.owner) = (eventLoop, owner)
+    }
+}
+
 /// An open listener. Safe from any thread.
 package final class Listener: Sendable {
     private static let refusalRoom = 256
@@ -35,20 +45,22 @@ package final class Listener: Sendable {
     /// Listens on `network` (`host:port`) and on `socket` (a path), unless they are empty. Links
     /// run on `eventLoop`, and belong to `owner`. `pages` answers HTTP requests. `names` are the
     /// server's other addresses, for its certificate and for callers on this machine.
+    /// `home` runs on `eventLoop`, and may move the connection of a host to another loop.
     /// The call blocks, so it must not run on an event loop. It throws `cannotListen`.
     package static func open(
         network: String, socket: String, credentials: Credentials, owner: any LinkOwner,
         counters: TransportCounters, on eventLoop: any EventLoop, names: [String] = [],
         pages: WebPages? = nil, resolver: HostResolver = .system,
-        connectionLimit: Int = Limits.connections
+        connectionLimit: Int = Limits.connections,
+        home: @escaping @Sendable (_ host: String) -> LinkHome? = { _ in nil }
     ) throws(TransportError) -> Listener {
         let endpoints = network.isEmpty ? [] : try resolve(network, resolver)
         let door = ProtocolChoice.Door(
-            pages: pages, counters: counters, keys: credentials.keys,
+            owner: owner, pages: pages, counters: counters, keys: credentials.keys,
             secure: SecureSide(
                 listening: credentials.keys,
                 names: (names + [network]).compactMap { NetworkName($0)?.host })
-        ) { channel, isSecure, isPrivate in
+        ) { channel, owner, isSecure, isPrivate in
             let isFull = counters.open.load(ordering: .relaxed) > connectionLimit
             return Link.listening(
                 ListenerHandshake(
@@ -58,7 +70,7 @@ package final class Listener: Sendable {
                 owner: isFull ? FullListener(limit: connectionLimit) : owner,
                 counters: counters, on: channel.eventLoop)
         }
-        let bootstrap = bootstrap(door, eventLoop, limit: connectionLimit + refusalRoom)
+        let bootstrap = bootstrap(door, eventLoop, limit: connectionLimit + refusalRoom, home)
         var channels: [any Channel] = []
         var address = PeerAddress(network: "", socket: socket, machine: Machine.bootID)
         do throws(TransportError) {
@@ -156,7 +168,8 @@ package final class Listener: Sendable {
     }
 
     private static func bootstrap(
-        _ door: ProtocolChoice.Door, _ eventLoop: any EventLoop, limit: Int
+        _ door: ProtocolChoice.Door, _ eventLoop: any EventLoop, limit: Int,
+        _ home: @escaping @Sendable (String) -> LinkHome?
     ) -> ServerBootstrap {
         ServerBootstrap(group: eventLoop)
             .serverChannelOption(.backlog, value: 1_024)
@@ -168,11 +181,37 @@ package final class Listener: Sendable {
                 }
             }
             .childChannelInitializer { channel in
-                channel.eventLoop.makeCompletedFuture {
-                    try door.counters.count(channel, limit: limit)
-                    try channel.pipeline.syncOperations.addHandler(ProtocolChoice(door))
+                guard let home = home(channel.remoteAddress?.hostAddress ?? "unix") else {
+                    return serve(channel, door, limit: limit)
+                }
+                return channel.eventLoop.makeCompletedFuture {
+                    try move(channel, to: home, door, limit: limit)
                 }
             }
+    }
+    private static func serve(_ channel: any Channel, _ door: ProtocolChoice.Door, limit: Int)
+        -> EventLoopFuture<Void>
+    {
+        channel.eventLoop.makeCompletedFuture {
+            try door.counters.count(channel, limit: limit)
+            try channel.pipeline.syncOperations.addHandler(ProtocolChoice(door))
+        }
+    }
+    /// A channel cannot change its loop, so a new channel takes over its socket, with the options.
+    private static func move(
+        _ channel: any Channel, to home: LinkHome, _ door: ProtocolChoice.Door, limit: Int
+    ) throws {
+        let copy = try channel.pipeline.syncOperations.withUnsafeTransportIfAvailable(
+            of: NIOBSDSocket.Handle.self
+        ) { fcntl($0, F_DUPFD_CLOEXEC, 0) }
+        guard let copy, copy >= 0 else { throw TooManyConnections() }
+        channel.close(promise: nil)
+        var door = door
+        door.owner = home.owner
+        // A failure closes the socket, and the caller dials again.
+        _ = ClientBootstrap(group: home.eventLoop)
+            .channelInitializer { [door] in serve($0, door, limit: limit) }
+            .withConnectedSocket(copy)
     }
     private static func wait(
         _ address: String, for channel: EventLoopFuture<any Channel>
@@ -237,10 +276,9 @@ private final class FullListener: LinkOwner {
     private let limit: Int
 
     init(limit: Int) { self.limit = limit }
-    func admit(_ peer: ProvenPeer) -> Refused? {
-        Refused(
-            reason: .overloaded,
-            text: "the server has reached its limit of \(limit) connections; unmount some clients")
+    func admit(_ peer: ProvenPeer, on link: Link) {
+        let text = "the server has reached its limit of \(limit) connections; unmount some clients"
+        link.decide(refusal: Refused(reason: .overloaded, text: text))
     }
     func linkOpened(_ link: Link) { preconditionFailure("a refused link was opened") }
     func linkReceived(_ frame: Frame, on link: Link) {}

@@ -200,8 +200,6 @@ package final class PeerConnection: LinkOwner, Sendable {
         }
     }
 
-    /// For an outgoing connection, `expects` checks the peer instead.
-    package func admit(_ peer: ProvenPeer) -> Refused? { nil }
     package func linkOpened(_ link: Link) {
         state.withLock { $0.peer = link.peer }
         opened(.success(self))

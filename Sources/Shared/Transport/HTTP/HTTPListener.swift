@@ -51,9 +51,8 @@ package final class HTTPListener: Sendable {
         configure: @escaping @Sendable (any Channel) throws -> Void
     ) throws(TransportError) {
         let endpoints = try Listener.resolve(address, .system)
-        let cores = sysconf(Int32(_SC_NPROCESSORS_ONLN))
         // A bootstrap spreads its connections only over a group of NIO's own.
-        let loops = MultiThreadedEventLoopGroup(numberOfThreads: min(max(cores / 2, 1), 8))
+        let loops = MultiThreadedEventLoopGroup(numberOfThreads: EventLoops.forData)
         let (counters, makeTLS) = (TransportCounters(), Self.makeTLS(security))
         let reads = AdaptiveRecvByteBufferAllocator(
             minimum: 2_048, initial: 16_384, maximum: 1 << 18)

@@ -71,12 +71,14 @@ final class ProtocolChoice: ChannelInboundHandler, RemovableChannelHandler, @unc
     typealias InboundIn = ByteBuffer
     /// The services of a listener.
     struct Door: Sendable {
+        var owner: any LinkOwner
         var pages: WebPages?
         var counters: TransportCounters
         var keys: KeyRing
         var secure: SecureSide
         let greetings = Greetings()
-        var makeLink: @Sendable (any Channel, _ isSecure: Bool, _ isPrivate: Bool) -> Link
+        var makeLink:
+            @Sendable (any Channel, any LinkOwner, _ isSecure: Bool, _ isPrivate: Bool) -> Link
     }
     private static let patience = TimeAmount.nanoseconds(Limits.connectTimeout.nanoseconds)
     /// A browser opens a few connections in advance, and a busy one is slow to use them.
@@ -145,7 +147,7 @@ final class ProtocolChoice: ChannelInboundHandler, RemovableChannelHandler, @unc
                 try PageHandler.add(to: channel, isOpen ? pages : Self.pointToTLS, door.counters)
             } else {
                 try handlers.addHandler(
-                    door.makeLink(channel, isSecure, isPrivate), position: .after(self))
+                    door.makeLink(channel, door.owner, isSecure, isPrivate), position: .after(self))
             }
         } catch {
             return context.close(promise: nil)

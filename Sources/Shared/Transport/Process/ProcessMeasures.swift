@@ -22,14 +22,15 @@ extension Measure {
 
     package static var residentBytes: UInt64 {
         // The first two fields count all pages and the resident ones.
-        let pages = read("/proc/self/statm").split(separator: " ").dropFirst().first
+        let pages = readSmallFile("/proc/self/statm").split(separator: " ").dropFirst().first
         return (pages.flatMap { UInt64($0) } ?? 0) * UInt64(sysconf(Int32(_SC_PAGESIZE)))
     }
 
     /// The time for which the calling thread has run, or has waited for a CPU.
     package static var threadBusyTime: Interval {
         // The second field is the wait. A kernel without CONFIG_SCHED_INFO lacks the file.
-        let wait = read("/proc/thread-self/schedstat").split(separator: " ").dropFirst().first
+        let wait = readSmallFile("/proc/thread-self/schedstat").split(separator: " ").dropFirst()
+            .first
         let waited = wait.flatMap { Int64($0) } ?? 0
         return Interval(nanoseconds: readClock(CLOCK_THREAD_CPUTIME_ID) + waited)
     }
@@ -39,18 +40,10 @@ extension Measure {
         func seconds(_ clock: clockid_t) -> Int { Int(readClock(clock) / 1_000_000_000) }
         // The second field is the name, which may contain blanks. The 20th field after it is the
         // start time, in ticks since boot.
-        let fields = read("/proc/self/stat").split(separator: ")").last?.split(separator: " ") ?? []
+        let fields =
+            readSmallFile("/proc/self/stat").split(separator: ")").last?.split(separator: " ") ?? []
         let ticks = fields.count > 19 ? Int(fields[19]) ?? 0 : 0
         let age = seconds(CLOCK_BOOTTIME) - ticks / max(1, sysconf(Int32(_SC_CLK_TCK)))
         return UInt64(max(0, seconds(CLOCK_REALTIME) - age)) * 1_000_000_000
     }()
-
-    private static func read(_ path: String) -> String {
-        let file = open(path, O_RDONLY | O_CLOEXEC)
-        guard file >= 0 else { return "" }
-        defer { close(file) }
-        var bytes = [UInt8](repeating: 0, count: 1_024)
-        let count = max(0, Glibc.read(file, &bytes, bytes.count))
-        return String(decoding: bytes[..<count], as: UTF8.self)
-    }
 }

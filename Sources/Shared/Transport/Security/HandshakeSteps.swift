@@ -4,7 +4,7 @@
 //  caller    hello sent  challenge   proof sent  proof
 //            proof sent  welcome     done
 //  listener  waiting     hello       challenged  challenge
-//            challenged  proof       done        welcome
+//            challenged  proof       proven      welcome, once the link's owner admits the caller
 //  either    any         refused     failed
 //            any         other       failed      refused {badFrame}
 //
@@ -52,8 +52,10 @@ package struct Credentials: Sendable {
 /// What a side does after a frame.
 enum HandshakeStep: Hashable {
     case send(Frame)
-    /// Send the frame, if there is one. The connection is then open.
-    case done(Frame?, ProvenPeer)
+    /// The caller is authenticated, and waits for its welcome.
+    case proven(ProvenPeer)
+    /// The connection is open.
+    case done(ProvenPeer)
     /// Send the refusal, and then close the connection.
     case refuse(Refused)
     case refused(Refused)
@@ -117,7 +119,7 @@ struct CallerHandshake {
         case .welcome:
             _ = try Welcome(frame)
             guard let proven else { return misplaced(frame) }
-            return .done(nil, proven)
+            return .done(proven)
         default:
             return misplaced(frame)
         }
@@ -168,10 +170,7 @@ struct ListenerHandshake {
         self.nonce = nonce
     }
 
-    /// `admit` may refuse an authenticated peer.
-    mutating func receive(
-        _ frame: Frame, admit: (ProvenPeer) -> Refused?
-    ) throws(DecodeError) -> HandshakeStep {
+    mutating func receive(_ frame: Frame) throws(DecodeError) -> HandshakeStep {
         switch frame.kind {
         case .refused:
             return .refused(try Refused(frame))
@@ -187,8 +186,7 @@ struct ListenerHandshake {
             let peer = ProvenPeer(
                 identity: hello.identity, instance: hello.instance, version: hello.version,
                 keyID: hello.keyID, host: host)
-            if let refusal = admit(peer) { return .refuse(refusal) }
-            return .done(Welcome().frame(), peer)
+            return .proven(peer)
         default:
             return misplaced(frame)
         }

@@ -26,6 +26,7 @@ package enum MeasureName: String, Hashable, Sendable, CaseIterable {
     case masterFree = "martlet_master_disk_free_bytes"
     case logBytes = "martlet_master_log_bytes_total"
     case checkpointBytes = "martlet_master_checkpoint_bytes_total"
+    case socketBusyTime = "martlet_socket_thread_busy_seconds_total"
     case health = "martlet_health"
     // The one that leads
     case masterUp = "martlet_master_up"
@@ -116,6 +117,7 @@ package enum MeasureName: String, Hashable, Sendable, CaseIterable {
         case .requests: "Time from a client's request to its first answer, by operation."
         case .diskSyncs: "Latency of disk syncs."
         case .busyTime: "Time in which the event loop ran or waited for a CPU."
+        case .socketBusyTime: "Time in which a socket thread ran or waited for a CPU."
         case .received: "Bytes received on all connections."
         case .sent: "Bytes sent on all connections."
         case .connections: "Open inbound connections."

@@ -16,13 +16,6 @@ struct KeyGateTests {
             identity: PeerIdentity(cell: cell, role: .client, node: 1),
             keys: KeyRing(keyID.map { key.clientKey($0) } ?? key))
     }
-    private func eventually(_ condition: () -> Bool) -> Bool {
-        for _ in 0..<2_000 {
-            if condition() { return true }
-            usleep(10_000)
-        }
-        return false
-    }
 
     @Test("A refusal is final only where the server cannot be behind")
     func finality() {

@@ -212,9 +212,11 @@ struct NodeLoopTests {
         third.stop()
     }
 
-    @Test("A burst of many clients reaches the core completely, in turns of a bounded size")
-    func burst() throws {
-        let node = try ToyNode(master(1))
+    @Test(
+        "A burst of many clients reaches the core completely, in turns of a bounded size",
+        arguments: [0, 1])
+    func burst(socketThreads: Int) throws {
+        let node = try ToyNode(master(1), socketThreads: socketThreads)
         defer { node.stop() }
         let dialer = dialer()
         defer { dialer.shutDown() }
@@ -229,6 +231,8 @@ struct NodeLoopTests {
             }
             // The dialer's loop works in order, so it has then written all requests.
             _ = try dialer.connect(to: other.address)
+            let bound = UInt64(16_384 * (Frame.headerSize + 1))
+            #expect(socketThreads == 0 || eventually { node.counters.statistics.received > bound })
         }
         for connection in connections { _ = try connection.call(write, timeout: .seconds(60)) }
         let steps = node.journal.steps.withLock { $0 }

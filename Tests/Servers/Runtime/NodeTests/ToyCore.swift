@@ -34,7 +34,7 @@ final class Journal: Sendable {
 
 /// Requests: head [1] is answered when its payload is durable; [2, master] is sent on to a master
 /// as a paxos frame; [3] halts; [4] is never answered; [5] is answered after two oversized frames;
-/// [6, master, address…] moves a master.
+/// [6, master, address…] moves a master; [7] is answered at once.
 struct ToyCore: NodeCore {
     static let oversizedFrames = [
         Frame(kind: .readReply, head: Array(repeating: 0, count: Limits.frameHead + 1)),
@@ -89,6 +89,8 @@ struct ToyCore: NodeCore {
             effects.append(.send(client, frame))
         case 3:
             effects.append(.halt("as told"))
+        case 7:
+            effects.append(.send(client, frame))
         case 9:
             // Starts or ends continuous work. The reply tells whether the core was busy.
             var reply = frame
@@ -113,6 +115,9 @@ let key = CellKey(bytes: [UInt8](repeating: 7, count: 32)).unsafelyUnwrapped
 
 /// A node with a toy core, and its folder, until `stop`.
 final class ToyNode: Sendable {
+    static let forcedThreads =
+        getenv("MARTLET_SOCKET_THREADS").flatMap { Int(String(cString: $0)) } ?? 0
+
     let journal = Journal()
     private let halted = Mutex<String?>(nil)
     let keys = KeyRing(key)
@@ -123,14 +128,15 @@ final class ToyNode: Sendable {
 
     init(
         _ identity: PeerIdentity, network: String = "127.0.0.1:0", socket: String = "",
-        masters: [MasterMember] = [],
+        masters: [MasterMember] = [], socketThreads: Int = ToyNode.forcedThreads,
         folder: String = "/tmp/martlet-node-\(getpid())-\(UInt32.random(in: 0...UInt32.max))"
     ) throws(NodeError) {
         self.folder = folder
-        let configuration = ServerConfiguration(
+        var configuration = ServerConfiguration(
             folder: folder, identity: identity, keys: keys, network: network,
             socket: socket,
             masters: masters)
+        configuration.socketThreads = SocketThreadPolicy(forcing: socketThreads)
         let journal = journal
         let started = try NodeLoop.start(
             configuration, logger: Logger(label: "node"),
@@ -161,6 +167,14 @@ final class ToyNode: Sendable {
         rmdir("\(folder)/segments")
         rmdir(folder)
     }
+}
+
+func eventually(_ condition: () -> Bool) -> Bool {
+    for _ in 0..<2_000 {
+        if condition() { return true }
+        usleep(10_000)
+    }
+    return false
 }
 
 func master(_ node: UInt64) -> PeerIdentity { PeerIdentity(cell: cell, role: .master, node: node) }
