@@ -61,8 +61,8 @@ final class BlockFetcher: Sendable {
         }
         prepareRoutes(to: planned.map { ($0.1.place, $0.2) }, session)
         let servers = planned.map { node, fetch, _ in
-            routes.view(of: fetch.place.set).flatMap { selector.replica(of: $0, for: node) }?.0
-                .server
+            routes.view(of: fetch.place.set)
+                .flatMap { selector.replica(of: $0, for: fetch, of: node) }?.0.server
         }
         for (index, (node, fetch, read)) in planned.enumerated() {
             let isLast = !servers[(index + 1)...].contains(servers[index])
@@ -164,7 +164,7 @@ final class BlockFetcher: Sendable {
     {
         let isStarted = source.start(
             read, pages: fetch.pages, in: node.session, isUrgent: isUrgent,
-            choose: { selector.replica(of: $0, for: node) },
+            choose: { selector.replica(of: $0, for: fetch, of: node) },
             willSend: { disk in node.note { $0.reads.sent(fetch.id, to: disk) } },
             completion: { self.finish(fetch, of: node, $0) })
         if !isStarted { fail(fetch.id, of: node) }
@@ -192,6 +192,7 @@ final class BlockFetcher: Sendable {
             let answered = min(Int(last.blocks), asked)
             state.validity.noteReply(pieces, of: max(answered, 1))
             state.reads.replicas.observe(fetch.place.set, number: last.number, latency: latency)
+            state.reads.replicas.noteReceived(bytes, at: fetch.started + latency)
             let rest = state.reads.complete(fetch.id, pieces, blocks: answered, bytes: bytes)
             state.reads.trim()
             return rest.map { ($0, state.read(of: $0.first, count: $0.count, at: $0.place)) }

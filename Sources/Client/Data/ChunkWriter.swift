@@ -1,6 +1,7 @@
 // The write path: bytes are buffered, encoded as extents and queued for their replica sets.
 //
-// Invariant: compression and checksums run on the thread that writes or flushes, without a lock.
+// Invariant: compression and checksums run without a lock, on the thread that writes or flushes. If
+// the host has spare cores, those encode the blocks of a stream, and its thread only copies them.
 
 import Base
 import Blocks
@@ -17,6 +18,8 @@ final class ChunkWriter: Sendable {
     private let cache: Monitor<BlockCache>
     private let budget: WriteBudget
     private let flushList: FlushList
+    /// Its order keeps the blocks of a stream adjacent in requests and on disk.
+    private let encoders = WorkSequence()
 
     init(
         files: FileMetadata, filler: BlockFiller, queues: WriteQueues, cache: Monitor<BlockCache>,
@@ -38,24 +41,34 @@ final class ChunkWriter: Sendable {
         defersFills: Bool, _ deadline: Deadline
     ) throws(FileError) -> Int {
         var waits: [(SetID, WriteJob)] = []
-        defer { enqueue(waits) }
-        let (modified, failures) = node.note { state in
+        var unencoded: [SealedBlock] = []
+        func submit() {
+            enqueue(exchange(&waits, with: []))
+            encodeLater(exchange(&unencoded, with: []), of: node)
+        }
+        defer { submit() }
+        let (modified, failures, isSending) = node.note { state in
             state.writes.noteTime(isExplicit: false)
             state.writes.noteStart(at: offset, size: state.size, isClean: state.buffer.isClean)
-            return (state.date(now), state.buffer.failures)
+            return (state.date(now), state.buffer.failures, state.buffer.hasOpenFlights)
         }
+        // A lone small write would only pay for the wake-up of another thread.
+        let encodesLater = (isSending || bytes.count > Limits.frameData) && Resources.hasSpareCores
         var taken = 0
         do throws(FileError) {
             for span in FileBlock.spans(at: offset, count: bytes.count) {
                 if !budget.hasRoom(node.inode) {
-                    enqueue(waits)
-                    waits = []
+                    submit()
                     flushList.wake()
                     try budget.waitForRoom(node.inode, deadline)
                 }
                 let part = UnsafeRawBufferPointer(
                     rebasing: bytes[span.offset..<span.offset + span.range.count])
-                if span.isWhole,
+                if span.isWhole, encodesLater {
+                    // This call must report a refusal, as in `sendWhole`.
+                    _ = try files.allocate(span.block.chunk, of: node, deadline)
+                }
+                if span.isWhole, !encodesLater,
                     let job = try sendWhole(part, span.block, of: node, modified, deadline)
                 {
                     waits.append(job)
@@ -64,11 +77,16 @@ final class ChunkWriter: Sendable {
                     let isDue = buffer(part, span, of: node, modified, defersFills: defersFills)
                     taken += part.count
                     var fills: BlockFiller.Attachments?
-                    if isDue { waits += try seal([span.block], of: node, &fills, deadline) }
+                    if isDue, let sealed = try seal([span.block], of: node, &fills, deadline) {
+                        if encodesLater {
+                            unencoded.append(sealed)
+                        } else {
+                            waits += encode(sealed, of: node)
+                        }
+                    }
                 }
-                if waits.count >= 2 {
-                    enqueue(waits)
-                    waits = []
+                if waits.count >= 2 || unencoded.count * Limits.block >= Limits.frameData {
+                    submit()
                 }
             }
         } catch {
@@ -149,13 +167,27 @@ final class ChunkWriter: Sendable {
         case sealed(Ticket, [Run])
     }
 
-    /// Encodes the dirty bytes of the first block as extents. Returns none if the block is clean or
-    /// must wait. If it needs a fill, the other blocks are filled with it. Unless `fills` is nil,
-    /// the fills are kept there, and travel with their writes.
+    /// Dirty bytes that must be encoded and launched. Readers see them meanwhile.
+    private struct SealedBlock {
+        let set: SetID
+        var ticket: Ticket
+        let runs: [Run]
+
+        mutating func encode() -> [Extent] {
+            runs.map { run in
+                BlockCodec.encode(
+                    run.bytes, at: ticket.place(from: run.start), probe: &ticket.probe)
+            }
+        }
+    }
+
+    /// Takes the dirty bytes of the first block. Returns nil if the block is clean or must wait. If
+    /// it needs a fill, the other blocks are filled with it. Unless `fills` is nil, the fills are
+    /// kept there, and travel with their writes.
     private func seal(
         _ blocks: ArraySlice<FileBlock>, of node: OpenInode,
         _ fills: inout BlockFiller.Attachments?, _ deadline: Deadline
-    ) throws(FileError) -> [(SetID, WriteJob)] {
+    ) throws(FileError) -> SealedBlock? {
         let block = blocks[blocks.startIndex]
         while true {
             let session = node.session
@@ -177,20 +209,46 @@ final class ChunkWriter: Sendable {
                 // The masters' disks are full. No handle could report a closed file's loss.
                 if error == .noSpace, node.inspect({ $0.buffer.isDeferred }) { throw error }
                 node.change { $0.buffer.drop(block, error) }
-                return []
+                return nil
             }
-            if case .refused = sealing { return [] }
-            guard case .sealed(var ticket, let runs) = sealing else { continue }
-            let extents = runs.map { run in
-                BlockCodec.encode(
-                    run.bytes, at: ticket.place(from: run.start), probe: &ticket.probe)
-            }
-            node.change { state in
-                state.buffer.launch(block, extents)
-                state.writes.noteCompression(ticket.probe)
-            }
-            return extents.map { (place.set, ticket.job($0, node)) }
+            if case .refused = sealing { return nil }
+            guard case .sealed(let ticket, let runs) = sealing else { continue }
+            return SealedBlock(set: place.set, ticket: ticket, runs: runs)
         }
+    }
+
+    private func encode(_ sealed: consuming SealedBlock, of node: OpenInode) -> [(SetID, WriteJob)]
+    {
+        let extents = sealed.encode()
+        return launch(extents, sealed.ticket, to: sealed.set, of: node)
+    }
+
+    /// Encodes and queues blocks on another thread. Waits only while all cores are behind.
+    private func encodeLater(_ blocks: [SealedBlock], of node: OpenInode) {
+        guard let first = blocks.first else { return }
+        encoders.add(backlog: 2 * Resources.cores) { [self] in
+            var probe = first.ticket.probe
+            let encoded = blocks.map { block -> (SealedBlock, [Extent]) in
+                var block = block
+                block.ticket.probe = probe
+                let extents = block.encode()
+                probe = block.ticket.probe
+                return (block, extents)
+            }
+            return { [self] in
+                enqueue(encoded.flatMap { launch($1, $0.ticket, to: $0.set, of: node) })
+            }
+        }
+    }
+
+    private func launch(_ extents: [Extent], _ ticket: Ticket, to set: SetID, of node: OpenInode)
+        -> [(SetID, WriteJob)]
+    {
+        node.change { state in
+            state.buffer.launch(ticket.block, extents)
+            state.writes.noteCompression(ticket.probe)
+        }
+        return extents.map { (set, ticket.job($0, node)) }
     }
 
     /// A closed file is filled first, because its writes must stay buffered if a disk is full.
@@ -273,8 +331,10 @@ final class ChunkWriter: Sendable {
         let isUrgent = isAwaited && blocks.count <= BlockFiller.Attachments.most
         var fills = isUrgent ? BlockFiller.Attachments() : nil
         for index in blocks.indices {
-            waits += try seal(
-                blocks[index...].prefix(BlockFiller.batch), of: node, &fills, deadline)
+            let next = blocks[index...].prefix(BlockFiller.batch)
+            if let sealed = try seal(next, of: node, &fills, deadline) {
+                waits += encode(sealed, of: node)
+            }
             if waits.count >= WriteRequest.extents {
                 enqueue(waits)
                 waits = []

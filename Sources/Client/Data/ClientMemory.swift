@@ -12,10 +12,10 @@ package final class ClientMemory: Sendable {
     private let clients = Atomic<UInt64>(0)
 
     /// The sizes are those of `ClientOptions`.
-    package init(cacheBytes: Int, writeBufferBytes: Int) {
+    package init(cacheBytes: Int, writeBufferBytes: Int, writeBufferGrowth: Int = 1) {
         cache = Monitor(BlockCache(bound: cacheBytes))
         readAhead = ReadAheadMemory(cache: cache, cacheBytes: cacheBytes)
-        writes = WriteBudget.Pool(bound: writeBufferBytes)
+        writes = WriteBudget.Pool(bound: writeBufferBytes, growth: writeBufferGrowth)
     }
 
     /// Returns a number for a new client, starting at 0.

@@ -65,7 +65,8 @@ package final class DataPath: Sendable {
         reader = ChunkReader(
             files: files, replicas: replicas, fetcher: fetcher, memory: readAhead, cache: cache)
         let filler = BlockFiller(files: files, layers: layers, source: source, routes: routes)
-        queues = WriteQueues(metadata: metadata, routes: routes, pool: pool, filler: filler)
+        queues = WriteQueues(
+            metadata: metadata, routes: routes, pool: pool, filler: filler, budget: budget)
         writer = ChunkWriter(
             files: files, filler: filler, queues: queues,
             cache: cache, budget: budget, flushList: flushList)

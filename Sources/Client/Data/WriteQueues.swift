@@ -198,13 +198,18 @@ final class WriteQueues: Sendable {
     private let routes: SetRoutes
     private let pool: ConnectionPool
     private let filler: BlockFiller
+    private let budget: WriteBudget
     private let fillThread = BackgroundThreads()
     private let ending = Cancellation()
     private let state = Monitor(State())
     let space = SpaceWait()
     private var masters: MasterSession { metadata.masters }
 
-    init(metadata: MetadataClient, routes: SetRoutes, pool: ConnectionPool, filler: BlockFiller) {
+    init(
+        metadata: MetadataClient, routes: SetRoutes, pool: ConnectionPool, filler: BlockFiller,
+        budget: WriteBudget
+    ) {
+        self.budget = budget
         self.metadata = metadata
         self.routes = routes
         self.pool = pool
@@ -324,6 +329,7 @@ final class WriteQueues: Sendable {
         case .done:
             if hasWaitedForSpace { space.end(in: request.key.set) }
             routes.numbers { $0.wrote(request.key.set, reply.number) }
+            if request.bytes >= Limits.largePayload { budget.noteStored(request.bytes) }
             finish(request, .done)
         case .outdated: refuse(request, .outdated)
         case .damaged where request.fill != nil, .invalid where request.fill != nil:

@@ -12,7 +12,9 @@ package struct ClientOptions: Sendable {
     package var cacheBytes: Int
     /// The limit on unacknowledged writes, in uncompressed bytes. Writers wait beyond it.
     package var writeBufferBytes: Int
-    /// Replaces the two sizes above with memory that other clients of the cell share.
+    /// The factor by which that limit grows while the cell stores writes quickly (`WriteWindow`).
+    package var writeBufferGrowth = 1
+    /// Replaces the sizes above with memory that other clients of the cell share.
     package var memory: ClientMemory?
     /// Operations give up with `FileError.timedOut` after this; nil waits for ever (hard mount).
     package var deadline: Interval?

@@ -73,7 +73,8 @@ package final class FileSystem: Sendable {
         let memory =
             options.memory
             ?? ClientMemory(
-                cacheBytes: options.cacheBytes, writeBufferBytes: options.writeBufferBytes)
+                cacheBytes: options.cacheBytes, writeBufferBytes: options.writeBufferBytes,
+                writeBufferGrowth: options.writeBufferGrowth)
         metadata = MetadataClient(
             masters: masters, hasJournal: options.usesJournal,
             callerNeedsCommit: options.callerNeedsCommit)

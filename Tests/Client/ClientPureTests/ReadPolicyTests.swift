@@ -131,6 +131,34 @@ private func number(_ value: UInt64) -> RecordNumber { RecordNumber(rawValue: va
         #expect(choice.backup(of: set, at: at(2)) == nil)
     }
 
+    @Test("Only a fast stream takes turns among the replicas, until the file changes")
+    func fastStream() throws {
+        var choice = ReplicaChoice()
+        func turns(at now: Instant) -> [DiskID?] {
+            [0, 15, 16, 32].map { choice.partner(of: set, for: $0, at: now)?.disk }
+        }
+        // A hard disk delivers 25 MiB in 100 ms.
+        for step in 0..<100 as Range<Int64> {
+            choice.noteReceived(1 << 20, at: at(1) + .milliseconds(4 * step))
+            #expect(choice.beginSpread(set, at: at(1) + .milliseconds(4 * step)) == nil)
+        }
+        choice.noteReceived(ReplicaChoice.fastStream.bytes, at: at(2))
+        let begun = choice.beginSpread(set, at: at(2))
+        let attempt = try #require(begun)
+        #expect(choice.beginSpread(set, at: at(2)) == nil)
+        choice.addPartner(disk, number: number(4), attempt, of: set)
+        choice.observe(set, number: number(6))
+        #expect(turns(at: at(2)) == [nil, nil, disk, nil])
+        #expect(choice.partner(of: set, for: 16, at: at(2))?.number == number(6))
+        #expect(turns(at: at(3)) == [nil, nil, nil, nil])
+        choice.reject(disk, of: set, at: at(2))
+        #expect(turns(at: at(2)) == [nil, nil, nil, nil])
+        choice.invalidate()
+        _ = choice.beginSpread(set, at: at(2))
+        choice.addPartner(disk, number: number(4), attempt, of: set)
+        #expect(turns(at: at(2)) == [nil, nil, nil, nil])
+    }
+
     @Test("A change of the file drops a choice, and one that is being made")
     func invalidation() {
         var choice = ReplicaChoice()

@@ -96,8 +96,9 @@ func decode(_ pieces: [ArraySlice<UInt8>], by plan: BodyPlan) throws -> [UInt8] 
     for piece in pieces {
         try piece.withUnsafeBytes { bytes in try decoder.decode(bytes) { content += $0 } }
     }
-    let digests = try decoder.finish()
-    #expect(digests.md5 == ChecksumAlgorithm.md5.hash(content))
+    let hashes = Dictionary(uniqueKeysWithValues: plan.hashes.map { ($0, $0.hash(content)) })
+    let digests = try decoder.finish(hashes: hashes)
+    #expect(digests.size == content.count)
     return content
 }
 

@@ -65,6 +65,7 @@ final class Exchange: @unchecked Sendable {
     private var author: Author?
     private var share: SharedLimit.Share?
     private var decoder: BodyDecoder?
+    private var hashes: BodyHashes?
     /// Input that has arrived before the operation could take it.
     private var pending: [ByteBuffer] = []
     private var isComplete = false
@@ -227,7 +228,7 @@ final class Exchange: @unchecked Sendable {
             }
         }
         phase = .collecting(call, [])
-        if let plan = admitted.plan { decoder = BodyDecoder(plan) }
+        if let plan = admitted.plan { expectBody(plan, isLarge: false) }
         return try consume()
     }
 
@@ -278,7 +279,7 @@ final class Exchange: @unchecked Sendable {
                 share = gateway.transfers.take(1, for: tenant)
             }
             phase = .uploading(writer, finish: finish)
-            decoder = BodyDecoder(plan)
+            expectBody(plan, isLarge: share != nil)
             return try consume()
         case .resume(let delay, let work):
             phase = .working(work)
@@ -288,12 +289,24 @@ final class Exchange: @unchecked Sendable {
 
     private var window: Int { share == nil ? Self.narrowWindow : Self.wideWindow }
 
+    private func expectBody(_ plan: BodyPlan, isLarge: Bool) {
+        decoder = BodyDecoder(plan)
+        hashes = BodyHashes(plan.hashes, isLarge: isLarge)
+    }
+
     private func consume() throws -> Output {
         func decode(_ receive: (UnsafeRawBufferPointer) throws -> Void) throws -> ContentDigests? {
-            for buffer in exchange(&pending, with: []) {
-                try buffer.withUnsafeReadableBytes { try decoder?.decode($0, receive) }
+            let buffers = exchange(&pending, with: [])
+            guard let hashes else { return nil }
+            for buffer in buffers {
+                try buffer.withUnsafeReadableBytes { input in
+                    try decoder?.decode(input) { content in
+                        hashes.update(content)
+                        try receive(content)
+                    }
+                }
             }
-            return isComplete ? try decoder?.finish() : nil
+            return isComplete ? try decoder?.finish(hashes: hashes.finish()) : nil
         }
         switch exchange(&phase, with: .ended) {
         case .uploading(let writer, let finish):

@@ -48,7 +48,7 @@ final class Gateway: Sendable {
     /// The bytes of the request bodies that are held whole.
     let documents = SharedLimit(64 << 20)
     /// The transfers that have wide buffers and read-ahead.
-    let transfers = SharedLimit(48)
+    let transfers = SharedLimit(48 * Resources.scale)
     let domain: String?
     let isLenient: Bool
     let doesCellAnswer = Atomic<Bool>(true)

@@ -20,7 +20,7 @@ final class WorkerPool: Sendable {
             ready.append((tenant, job))
         }
     }
-    private static let size = 64
+    private static let size = 64 * Resources.scale
 
     private let state = Monitor(State())
 

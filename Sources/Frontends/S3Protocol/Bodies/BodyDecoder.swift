@@ -22,6 +22,12 @@ package struct BodyPlan: Sendable {
     package var algorithm: ChecksumAlgorithm?
     fileprivate var checksum: String?
     fileprivate var isInTrailer = false
+    /// The hashes of the content that `BodyDecoder.finish` needs.
+    package var hashes: Set<ChecksumAlgorithm> {
+        var hashes: Set<ChecksumAlgorithm> = [.md5, algorithm ?? .md5]
+        if case .plain(_?) = framing { hashes.insert(.sha256) }
+        return hashes
+    }
 
     package init(_ signed: SignedRequest, for operation: S3Operation) throws(S3Error) {
         let request = signed.request
@@ -120,14 +126,12 @@ package struct BodyDecoder: ~Copyable {
     private let plan: BodyPlan
     private var chunks: ChunkDecoder?
     private var form: FormParser?
-    private var sha256: ContentHasher?
-    private var digester: ContentDigester
+    private var size: UInt64 = 0
 
     package init(_ plan: BodyPlan) {
         self.plan = plan
-        digester = ContentDigester(plan.algorithm)
         switch plan.framing {
-        case .plain(let hash): if hash != nil { sha256 = ContentHasher(.sha256) }
+        case .plain: break
         case .chunked(let chain, let hasTrailer):
             chunks = ChunkDecoder(chain: chain, hasTrailer: hasTrailer)
         case .form(let parser, _): form = parser
@@ -145,7 +149,6 @@ package struct BodyDecoder: ~Copyable {
         var rest = input
         switch plan.framing {
         case .plain:
-            sha256?.update(input)
             try accept(input, receive)
         case .chunked:
             while let data = try chunks?.next(from: &rest) { try accept(data, receive) }
@@ -159,22 +162,28 @@ package struct BodyDecoder: ~Copyable {
     private mutating func accept(
         _ data: UnsafeRawBufferPointer, _ receive: (UnsafeRawBufferPointer) throws -> Void
     ) throws {
-        guard digester.size + UInt64(data.count) <= plan.length ?? plan.limit else {
+        guard size + UInt64(data.count) <= plan.length ?? plan.limit else {
             throw plan.length == nil ? plan.tooLarge : Self.wrongLength
         }
-        digester.update(data)
+        size += UInt64(data.count)
         try receive(data)
     }
 
-    package mutating func finish() throws(S3Error) -> ContentDigests {
+    /// `hashes` has the plan's hashes of all that `receive` got.
+    package mutating func finish(hashes: [ChecksumAlgorithm: [UInt8]]) throws(S3Error)
+        -> ContentDigests
+    {
+        precondition(hashes.count == plan.hashes.count, "the hashes differ from the plan")
         let trailer = try chunks?.finish() ?? []
         try form?.finish()
-        let digests = digester.finish()
+        let digests = ContentDigests(
+            size: size, md5: hashes[.md5] ?? [],
+            checksum: plan.algorithm.map { ContentChecksum($0, hashes[$0] ?? []) })
         if case .form(_, let least) = plan.framing, digests.size < least {
             throw S3Error(.entityTooSmall, "The form allows a file of at least \(least) bytes.")
         }
         guard plan.length ?? digests.size == digests.size else { throw Self.wrongLength }
-        if case .plain(let hash?) = plan.framing, sha256?.finish() != hash {
+        if case .plain(let hash?) = plan.framing, hashes[.sha256] != hash {
             throw S3Error(.contentHashMismatch, "The body does not match x-amz-content-sha256.")
         }
         guard plan.md5 ?? digests.md5 == digests.md5 else {

@@ -4,14 +4,17 @@ import Base
 import MartletAdmin
 import MartletKit
 import Mount
+import Platform
 import Transport
 
 /// Mount options, checked.
 struct MountOptions: Sendable {
     /// Bytes of the client's block cache.
-    var cache = 64 << 20
+    var cache = (64 << 20) * Resources.scale
     /// Bytes that may be written but not acknowledged.
     var buffer = 64 << 20
+    /// A size that was given is fixed.
+    var bufferGrowth = Resources.scale
     var key: String?
     var log: String?
     /// Where it tells Prometheus how it is.
@@ -84,7 +87,7 @@ struct MountOptions: Sendable {
         do throws(TuningOption.InvalidValue) {
             switch try TuningOption(word) {
             case .cache(let bytes): cache = bytes
-            case .buffer(let bytes): buffer = bytes
+            case .buffer(let bytes): (buffer, bufferGrowth) = (bytes, 1)
             case .keeper(let limit): crashLimit = limit
             case nil: return false
             }

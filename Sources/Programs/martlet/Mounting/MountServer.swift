@@ -66,6 +66,7 @@ struct MountServer {
             label: "\(ClientView.mountPrefix)\(hostName()):\(settings.point.path)",
             cacheBytes: options.cache, writeBufferBytes: options.buffer,
             usesJournal: !system.areSynchronous, accessRule: system.accessRules.files)
+        client.writeBufferGrowth = options.bufferGrowth
         (client.recovery, client.author) = (recovery, CallingProcess.currentAuthor)
         client.callerNeedsCommit = CallingProcess.isServingNFS
         memory.masters = target.masters

@@ -88,7 +88,9 @@ struct S3Serve: ParsableCommand {
             label: "martlet s3 serve (\(userAtHost()))",
             deadline: cell.deadline == nil ? Self.deadline : cell.interval)
         client.author = RequestAuthor.current
-        client.memory = ClientMemory(cacheBytes: 64 << 20, writeBufferBytes: 96 << 20)
+        client.memory = ClientMemory(
+            cacheBytes: (64 << 20) * Resources.scale, writeBufferBytes: 96 << 20,
+            writeBufferGrowth: Resources.scale)
         let own = try CellOptions.connect(to: target, client)
         let server = try GatewayServer(options, own: own, target: target, client: client)
         let logger = Logger(label: "s3")

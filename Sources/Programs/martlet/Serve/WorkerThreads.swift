@@ -1,5 +1,6 @@
 // The threads of a chunk server process that run its layer workers. A cell without volumes has
-// none. From its first job with a stripe on, a process has one for each disk, up to four.
+// none. From its first job with a stripe on, a process has one for each disk, up to four. A
+// large host has more.
 
 import Base
 import Client
@@ -17,7 +18,7 @@ final class WorkerThreads: Sendable {
     /// The time that the client gets to connect, and to close its session.
     private static let timeout = Interval.seconds(2)
     private static let retryPause = Interval.seconds(5)
-    private static let mostThreads = 4
+    private static let mostThreads = 4 * Resources.scale
 
     private let target: CellTarget
     private let name: String
