@@ -106,20 +106,21 @@ class Martlet(Store):
 
     PORT = 9000
 
-    def __init__(self, program: str, folder: Path, cleanup: ExitStack) -> None:
+    def __init__(self, program: str, folder: Path, cleanup: ExitStack, host: str = HOST) -> None:
+        """The cell listens on `host`, and uses TLS unless that is a loopback address."""
         super().__init__(program, folder, cleanup)
-        masters = [f"{HOST}:741{number}" for number in "123"]
+        masters = [f"{host}:741{number}" for number in "123"]
         peers = ",".join(f"{number}={address}" for number, address in enumerate(masters, 1))
         os.environ.update(MARTLET_CELL=",".join(masters), MARTLET_KEY=str(folder / "cell.key"))
         self("init", "--masters", ",".join(masters), "--key", folder / "cell.key")
         for n in "123":
             self.spawn(
                 f"master{n}", "master", "serve", f"--dir=master{n}", f"--id={n}",
-                f"--listen={HOST}:741{n}", f"--peers={peers}",
+                f"--listen={host}:741{n}", f"--peers={peers}",
             )  # fmt: skip
             self.spawn(
                 f"chunkserver{n}", "chunkserver", "serve", f"--dir=chunks{n}",
-                f"--listen={HOST}:742{n}", f"--masters={peers}",
+                f"--listen={host}:742{n}", f"--masters={peers}",
             )  # fmt: skip
         wait("three chunk servers", lambda: self("chunkserver", "list").count(b":742") >= 3)
         self("mkdir", "/s3")
