@@ -181,7 +181,7 @@ class Settings(NamedTuple):
     seconds: float  # The duration of a phase.
     files: int  # The size of a batch.
     size: int  # The size of the large file.
-    dataset: int  # The number of files that a data loader chooses from.
+    dataset: int = 0  # The number of files that a data loader chooses from.
 
 
 @dataclass
@@ -243,7 +243,7 @@ class Bench:
     def report_rate(self, figure: str, meter: Meter, unit: Unit) -> None:
         """Report a rate, and the daemons' CPU time if they are known."""
         self.report(figure, meter.done / meter.seconds / (1e6 if unit == "MB/s" else 1), unit)
-        if self.pids:
+        if meter.pids:
             scale, cpu_unit = (1e9, "s/GB") if unit == "MB/s" else (1e6, "us/op")
             self.report(figure + CPU_SUFFIX, meter.cpu / meter.done * scale, cpu_unit, "lower")
 

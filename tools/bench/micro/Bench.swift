@@ -5,6 +5,8 @@
 //   bench metadata KEYFILE HOST:PORT,… DIR creates and stats of a running cell; DIR: on its disk
 //   bench clients KEYFILE HOST:PORT,… [CLIENTS]
 //                                          a running cell with so many clients (1,000)
+//   bench library KEYFILE HOST:PORT,… DIR FILES
+//                                          MartletKit's calls in an empty directory of the cell
 //   bench saturate martlet KEYFILE HOST:PORT,… NAMES, bench saturate moosefs ADDRESS PORT NAMES
 //                                          the load generator of tools/bench/leader
 //   bench store-start [--stored GB] [--block KIB] [--file KIB] [--tail MIB] DIR|--hard-disk
@@ -44,6 +46,11 @@ enum Program {
             }
             signal(SIGPIPE, SIG_IGN)
             try ClientsBench(target(keyFile: words[1], masters: words[2]), count: count).run()
+        case "library" where words.count == 5:
+            guard let files = Int(words[4]), files > 0 else { return usage() }
+            let hosts = words[2].split(separator: ",").map(String.init)
+            let cell = try Cell.connect(to: .hosts(hosts, keyFile: words[1]))
+            try LibraryBench.run(cell, in: words[3], files: files)
         case "saturate" where words.count == 5:
             guard let names = Int(words[4]), names > 0 else { return usage() }
             signal(SIGPIPE, SIG_IGN)
@@ -78,6 +85,7 @@ enum Program {
         print(
             "usage: bench namespace [MILLIONS] | bench rights [CLIENTS] | "
                 + "bench metadata KEYFILE HOST:PORT,… DIR | "
+                + "bench library KEYFILE HOST:PORT,… DIR FILES | "
                 + "bench clients KEYFILE HOST:PORT,… [CLIENTS] | bench "
                 + "store-start [--stored GB] [--block KIB] [--file KIB] [--tail MIB] "
                 + "DIR|--hard-disk | "
