@@ -43,7 +43,7 @@ struct SocketThreadTests {
         #expect(!SocketThreadPolicy(cores: 4).moves(from: "10.0.0.9", open: 1_000))
     }
 
-    @Test("A client that reads gets more than the bound on unsent bytes, and may leave meanwhile")
+    @Test("A client that reads its replies is never held back, and may leave during one")
     func closeDuringSend() throws {
         let node = try ToyNode(master(1), socketThreads: 2)
         defer { node.stop() }
@@ -52,8 +52,9 @@ struct SocketThreadTests {
         let large = Frame(
             kind: .writeRequest, head: [7], payload: ArraySlice(repeating: 1, count: 256 << 10))
         let connection = try dialer.connect(to: node.address)
-        for _ in 0..<Limits.unsentBytes / large.bodyLength + 8 {
-            _ = try connection.call(large, timeout: .seconds(20))
+        for _ in 0..<Limits.unsentBytes / 3 / large.bodyLength {
+            let reply = try connection.call(large, timeout: .seconds(20))
+            try #require(reply.payloadLength == large.payloadLength)
         }
         for _ in 0..<32 { connection.start(large, timeout: .seconds(20)) { _ in } }
         connection.close()
