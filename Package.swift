@@ -197,7 +197,7 @@ let folders: [[Target]] = [
         "Tests/Servers/Runtime",
         tests("LogStoreTests", "Base", "LogStore", "DiskModel", optimized: true),
         tests("DiskIOTests", "Base", "LogStore", "DiskIO", log, optimized: true),
-        tests("NodeTests", "Base", "LogStore", "Wire", "Transport", "Node", log)),
+        tests("NodeTests", "Base", "Platform", "LogStore", "Wire", "Transport", "Node", log)),
     folder(
         "Tests/Servers/Masters",
         tests("ConsensusTests", "Base", "Consensus", optimized: true),

@@ -191,6 +191,7 @@ def sanitized(job: Job) -> Job:
         command = ["env", f"MARTLET={ROOT}/{folder}/release/martlet", *job.command]
     else:
         command = [word.replace(PROGRAMS, f"{folder}/release") for word in job.command]
+        command.append("--no-parallel")
     options = ("--scratch-path", folder, "--sanitize=thread", "--product", product)
     making = ("env", "MARTLET_TESTS=NodeTests", "tools/build", *options)
     # The servers of a cell write their reports to files, because no test reads their exit codes.

@@ -3,7 +3,7 @@
 import Base
 import Glibc
 import Node
-import Synchronization
+import Platform
 import Testing
 import Transport
 import Wire

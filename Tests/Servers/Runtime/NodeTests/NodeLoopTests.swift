@@ -4,7 +4,7 @@ import Base
 import Glibc
 import LogStore
 import Node
-import Synchronization
+import Platform
 import Testing
 import Transport
 import Wire
@@ -23,7 +23,7 @@ struct NodeLoopTests {
         let dialer = dialer()
         defer { dialer.shutDown() }
         let connection = try dialer.connect(to: node.address)
-        let answers = Mutex(0)
+        let answers = Locked(0)
         for index in 0..<500 {
             let payload = [UInt8](repeating: UInt8(index % 251), count: 1_000)
             let frame = Frame(kind: .writeRequest, head: [1], payload: payload[...])

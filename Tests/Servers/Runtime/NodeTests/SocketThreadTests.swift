@@ -4,7 +4,7 @@
 import Base
 import Glibc
 import Node
-import Synchronization
+import Platform
 import Testing
 import Transport
 import Wire
@@ -22,7 +22,7 @@ struct SocketThreadTests {
     private func connect(
         _ count: Int, to node: ToyNode, by dialer: Dialer, meanwhile: () -> Void = {}
     ) throws -> [Result<PeerConnection, TransportError>] {
-        let results = Mutex<[Result<PeerConnection, TransportError>]>([])
+        let results = Locked<[Result<PeerConnection, TransportError>]>([])
         for _ in 0..<count {
             dialer.connect(to: node.address) { result in results.withLock { $0.append(result) } }
         }
@@ -83,7 +83,7 @@ struct SocketThreadTests {
         defer { node.stop() }
         let dialer = dialer()
         defer { dialer.shutDown() }
-        let (waves, size) = (ToyNode.forcedThreads > 0 ? 20 : 2, 100)
+        let (waves, size) = (ToyNode.forcedThreads > 0 ? 80 : 8, 25)
         for _ in 0..<waves {
             for connection in try connect(size, to: node, by: dialer).map({ try $0.get() }) {
                 _ = try connection.call(Self.echo, timeout: .seconds(20))

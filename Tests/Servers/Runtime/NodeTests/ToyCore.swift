@@ -1,20 +1,22 @@
 // A core for the tests of the loop: it answers clients after a durable write, passes what it is
 // told to on to other nodes, and remembers what it saw.
+//
+// These tests use `Locked`, because the thread sanitizer does not see through a contended `Mutex`.
 
 import Base
 import Glibc
 import LogStore
 import Logging
 import Node
-import Synchronization
+import Platform
 import Transport
 import Wire
 
 /// What all steps of a core saw; a test looks at it from its own thread.
 final class Journal: Sendable {
-    private let events = Mutex<[NodeEvent]>([])
+    private let events = Locked<[NodeEvent]>([])
     /// The number of events in each step. A test that holds this lock stops the loop.
-    let steps = Mutex<[Int]>([])
+    let steps = Locked<[Int]>([])
 
     func add(_ new: [NodeEvent]) {
         events.withLock { $0 += new }
@@ -119,12 +121,12 @@ final class ToyNode: Sendable {
         getenv("MARTLET_SOCKET_THREADS").flatMap { Int(String(cString: $0)) } ?? 0
 
     let journal = Journal()
-    private let halted = Mutex<String?>(nil)
+    private let halted = Locked<String?>(nil)
     let keys = KeyRing(key)
-    let validKeys = Mutex<[UInt64]>([])
-    let isUpgraded = Mutex(false)
+    let validKeys = Locked<[UInt64]>([])
+    let isUpgraded = Locked(false)
     let folder: String
-    private let loop = Mutex<NodeLoop?>(nil)
+    private let loop = Locked<NodeLoop?>(nil)
 
     init(
         _ identity: PeerIdentity, network: String = "127.0.0.1:0", socket: String = "",

@@ -3,14 +3,14 @@
 import Base
 import Glibc
 import Node
-import Synchronization
+import Platform
 import Testing
 import Transport
 import Wire
 
 extension Dialer {
     fileprivate func connect(by way: Way) throws -> PeerConnection {
-        let outcome = Mutex<Result<PeerConnection, TransportError>?>(nil)
+        let outcome = Locked<Result<PeerConnection, TransportError>?>(nil)
         connect(by: way, to: way.address) { result in outcome.withLock { $0 = result } }
         for _ in 0..<10_000 where outcome.withLock({ $0 == nil }) { usleep(1_000) }
         return try #require(outcome.withLock { $0 }).get()
