@@ -33,9 +33,8 @@ final class BlockFetcher: Sendable {
     func fetchAhead(
         _ blocks: [FileBlock], of node: OpenInode, _ origin: Fetch.Origin, _ deadline: Deadline
     ) {
-        guard let first = blocks.first, let last = blocks.last else { return }
         do throws(FileError) {
-            for chunk in first.chunk...last.chunk
+            for chunk in Set(blocks.lazy.map(\.chunk)).sorted()
             where !node.inspect({ $0.map.isLocated(chunk) }) {
                 let limit = Deadline(deadline.bounded(MasterSession.briefTimeout))
                 try files.resolve(chunk, of: node, limit)

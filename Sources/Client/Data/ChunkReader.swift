@@ -148,13 +148,14 @@ package final class ChunkReader: Sendable {
         } else {
             fetcher.fetch(spans.map(\.block), of: node, .read)
         }
-        if let ahead {
-            let blocks = FileBlock.spans(at: ahead.lowerBound, count: ahead.count).map(\.block)
+        if !ahead.isEmpty {
+            let wanted = ahead.flatMap { FileBlock.spans(at: $0.lowerBound, count: $0.count) }
+            let blocks = Set(wanted.map(\.block)).sorted()
             let origin: Fetch.Origin = share ?? 0 > 0 ? .stream(file.number) : .read
             fetcher.fetchAhead(blocks, of: node, origin, deadline)
         }
-        try read(spans, of: node, into: buffer, mode, deadline)
-        if pattern.isStreaming { file.withReadAhead { $0.noteDuration(BootClock.now() - start) } }
+        let wait = try read(spans, of: node, into: buffer, mode, deadline)
+        if pattern.isStreaming { file.withReadAhead { $0.noteWait(wait, now: start + wait) } }
         if share != nil, offset + UInt64(count) == size { memory.release(file) }
         return count
     }
@@ -170,22 +171,26 @@ package final class ChunkReader: Sendable {
         fetcher.fetchTogether(nodes, upTo: .max, in: session)
     }
 
-    /// Reads spans that were passed to `fetch`, each to its offset in `buffer`.
-    package func read(
+    /// Reads spans that were passed to `fetch`, each to its offset in `buffer`. Returns how long it
+    /// has waited for those fetches.
+    @discardableResult package func read(
         _ spans: [BlockSpan], of node: OpenInode, into buffer: UnsafeMutableRawBufferPointer,
         _ mode: Mode, _ deadline: Deadline
-    ) throws(FileError) {
+    ) throws(FileError) -> Interval {
+        var wait = Interval.zero
         for (index, span) in spans.enumerated() {
             let target = UnsafeMutableRawBufferPointer(
                 rebasing: buffer[span.offset..<span.offset + span.range.count])
-            try read(spans[index...], of: node, into: target, mode, deadline)
+            try read(spans[index...], of: node, into: target, mode, &wait, deadline)
         }
+        return wait
     }
 
     /// Reads the first span. If it must be fetched, the others are fetched with it.
     private func read(
         _ spans: ArraySlice<BlockSpan>, of node: OpenInode,
-        into target: UnsafeMutableRawBufferPointer, _ mode: Mode, _ deadline: Deadline
+        into target: UnsafeMutableRawBufferPointer, _ mode: Mode, _ wait: inout Interval,
+        _ deadline: Deadline
     ) throws(FileError) {
         let span = spans[spans.startIndex]
         while true {
@@ -215,7 +220,9 @@ package final class ChunkReader: Sendable {
                 content = try replicas.readFromAnyReplica(span.block, of: node, deadline)
             case .fetch(let fetch):
                 let id = fetch.id
+                let since = fetch.isPending && mode != .pages ? BootClock.now() : nil
                 try fetch.hasEnded.wait(deadline) { $0 ? () : nil }
+                if let since { wait = wait + (BootClock.now() - since) }
                 let (pieces, isPartial) = node.inspect {
                     ($0.reads.pieces(of: id, for: span.block), $0.reads[id]?.pages != nil)
                 }

@@ -9,9 +9,9 @@ package final class StandardWindows: Sendable {
     /// The sum over all handles.
     private let standardBytes = Atomic<UInt64>(0)
 
-    /// Records a read. Returns the range to fetch ahead, and the handle's new access pattern.
+    /// Records a read. Returns the ranges to fetch ahead, and the handle's new access pattern.
     func note(_ read: Range<UInt64>, of file: OpenFile, size: UInt64, share: UInt64)
-        -> (Range<UInt64>?, ReadAhead)
+        -> ([Range<UInt64>], ReadAhead)
     {
         file.withReadAhead { pattern in
             let before = pattern.standardBytes

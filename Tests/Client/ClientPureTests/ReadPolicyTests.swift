@@ -25,8 +25,8 @@ private func number(_ value: UInt64) -> RecordNumber { RecordNumber(rawValue: va
                 let offset = UInt64((read - index * 200) * step)
                 let ahead = streams[index].note(
                     offset: offset, count: step, size: size, share: share ?? 0)
-                streams[index].noteDuration(.milliseconds(10))
-                batches[index] = ahead?.count ?? batches[index]
+                streams[index].noteWait(.milliseconds(10), now: .zero)
+                batches[index] = ahead.first?.count ?? batches[index]
             }
             #expect(streams.reduce(0) { $0 + $1.outstanding } <= budget.used)
             #expect(budget.used <= 48 << 20)
@@ -53,14 +53,16 @@ private func number(_ value: UInt64) -> RecordNumber { RecordNumber(rawValue: va
         #expect(streams.allSatisfy { $0.standardBytes > ReadAhead.standard / 2 })
     }
 
-    @Test("Only a stream that stalls extends its window, and only while it stalls")
+    @Test("Only a stream that stalls or mostly waits extends its window, and only meanwhile")
     func demand() {
         var stream = ReadAhead()
         var offset: UInt64 = 0
-        func read(_ count: Int, taking duration: Interval) {
+        var now = Instant.zero
+        func read(_ count: Int, taking wait: Interval, working: Interval = .milliseconds(1)) {
             for _ in 0..<count {
+                now = now + wait + working
                 _ = stream.note(offset: offset, count: step, size: size, share: .max)
-                stream.noteDuration(duration)
+                stream.noteWait(wait, now: now)
                 offset += UInt64(step)
             }
         }
@@ -70,7 +72,8 @@ private func number(_ value: UInt64) -> RecordNumber { RecordNumber(rawValue: va
         #expect(stream.demand == ReadAhead.largest - ReadAhead.standard)
         read(2_000, taking: .microseconds(100))
         #expect(stream.demand == 0)
-        read(3, taking: ReadAhead.stall)
+        read(2_000, taking: .microseconds(100), working: .microseconds(50))
+        #expect(stream.demand == ReadAhead.largest - ReadAhead.standard)
         // A large window does not make a distant read sequential.
         offset += 3 << 20
         read(1, taking: ReadAhead.stall)

@@ -235,7 +235,7 @@ import Testing
         var offset: UInt64 = 0
         var fetched: UInt64 = 0
         while offset < size {
-            if let range = habit.note(offset: offset, count: 128 << 10, size: size) {
+            for range in habit.note(offset: offset, count: 128 << 10, size: size) {
                 #expect(range.lowerBound >= fetched && range.upperBound <= size)
                 #expect(range.lowerBound >= offset)
                 fetched = range.upperBound
@@ -254,9 +254,31 @@ import Testing
         var ahead = 0
         for _ in 0..<200 {
             let offset = UInt64(1 + random.below(1 << 30))
-            if habit.note(offset: offset, count: 4_096, size: 1 << 31) != nil { ahead += 1 }
+            ahead += habit.note(offset: offset, count: 4_096, size: 1 << 31).count
         }
         #expect(ahead <= 2)
+    }
+
+    @Test(
+        "Reads backwards or in strides find their blocks fetched, and few others are",
+        arguments: [-4_096, -65_536, -300_000, 163_840, 1_000_000, 1 << 28] as [Int64])
+    func strides(step: Int64) {
+        var (habit, fetched, used) = (ReadAhead(), Set<FileBlock>(), Set<FileBlock>())
+        var misses = 0
+        for index in 0..<200 as Range<Int64> {
+            let offset = UInt64((1 << 30) + index * step) / 4_096 * 4_096
+            if used.insert(FileBlock(at: offset)).inserted, !fetched.contains(FileBlock(at: offset))
+            {
+                misses += 1
+            }
+            for range in habit.note(offset: offset, count: 4_096, size: 1 << 40) {
+                fetched.formUnion(
+                    FileBlock.spans(at: range.lowerBound, count: range.count).map(\.block))
+            }
+            #expect(habit.standardBytes <= ReadAhead.standard)
+        }
+        #expect(misses <= 15 && !habit.isRandom)
+        #expect(fetched.subtracting(used).count <= 64)
     }
 
     @Test("Reads that overtake each other within the window still count as front to back")
