@@ -34,9 +34,10 @@ struct ChunkMover: Sendable {
             defer { node.change { $0.writes.endMove() } }
             while let pause = node.note({ $0.writes.attemptMove(of: job.block.chunk) }) {
                 try deadline.pause(pause)
-                guard let (file, layout) = try reallocate(job, from: set, deadline) else {
-                    continue
+                let moved = try metadata.grants.withoutDependencies(in: job.session, deadline) {
+                    () throws(FileError) in try reallocate(job, from: set, deadline)
                 }
+                guard let (file, layout) = moved else { continue }
                 node.change { $0.adoptMove(file, layout) }
                 return layout.truncation != job.truncation
             }

@@ -186,6 +186,15 @@ package final class ChunkReader: Sendable {
         return wait
     }
 
+    /// Returns the time that it has waited, or zero unless `isTimed`.
+    private func awaitEnd(of fetch: Fetch, isTimed: Bool, _ deadline: Deadline) throws(FileError)
+        -> Interval
+    {
+        let since = isTimed && fetch.isPending ? BootClock.now() : nil
+        try fetch.hasEnded.wait(deadline) { $0 ? () : nil }
+        return since.map { BootClock.now() - $0 } ?? .zero
+    }
+
     /// Reads the first span. If it must be fetched, the others are fetched with it.
     private func read(
         _ spans: ArraySlice<BlockSpan>, of node: OpenInode,
@@ -219,11 +228,8 @@ package final class ChunkReader: Sendable {
                 }
                 content = try replicas.readFromAnyReplica(span.block, of: node, deadline)
             case .fetch(let fetch):
-                let id = fetch.id
-                let since = fetch.isPending && mode != .pages ? BootClock.now() : nil
-                try fetch.hasEnded.wait(deadline) { $0 ? () : nil }
-                if let since { wait = wait + (BootClock.now() - since) }
-                let (pieces, isPartial) = node.inspect {
+                wait = wait + (try awaitEnd(of: fetch, isTimed: mode != .pages, deadline))
+                let (pieces, isPartial) = node.inspect { [id = fetch.id] in
                     ($0.reads.pieces(of: id, for: span.block), $0.reads[id]?.pages != nil)
                 }
                 guard let pieces else {
@@ -236,7 +242,7 @@ package final class ChunkReader: Sendable {
                 if stored.isEmpty, fetch.place.isChained {
                     // Empty pages may be a gap. Only the whole block shows that the layer lacks it.
                     if !isPartial { replicas.forgetChain(at: fetch.place, span.block, of: node) }
-                    finish(id, span.block, keep: nil, view.tag, of: node)
+                    finish(fetch.id, span.block, keep: nil, view.tag, of: node)
                     content = try replicas.readFromAnyReplica(span.block, of: node, deadline)
                     break
                 }
@@ -244,14 +250,14 @@ package final class ChunkReader: Sendable {
                 if mode != .keptBlocks, view.overlay.isEmpty, isPartial || isAll(of: view, span),
                     replicas.assemble(own, into: target, from: span.range.lowerBound, of: node)
                 {
-                    finish(id, span.block, keep: nil, view.tag, of: node)
+                    finish(fetch.id, span.block, keep: nil, view.tag, of: node)
                     let newer = node.inspect { $0.buffer.overlay(of: span.block) }
                     return try newer.isEmpty ? () : overlay(target, span, newer)
                 }
                 content = replicas.assemble(own, span.block, size: view.size, of: node)
-                if content == nil { fetcher.suspectSource(id, of: node) }
+                if content == nil { fetcher.suspectSource(fetch.id, of: node) }
                 // Only the leader can confirm that a missing block is a hole.
-                finish(id, span.block, keep: own.isEmpty ? nil : content, view.tag, of: node)
+                finish(fetch.id, span.block, keep: own.isEmpty ? nil : content, view.tag, of: node)
                 if content != nil { break }
                 content = try replicas.readFromAnyReplica(span.block, of: node, deadline)
             }

@@ -18,11 +18,14 @@ package final class DataPath: Sendable {
     package let reader: ChunkReader
     /// Makes writes durable.
     package let flusher: Flusher
+    /// Orders changes of names after the data of closed files.
+    package let closedFiles: ClosedFiles
     /// The changes that were lost after their calls had succeeded.
     package let losses: LossLog
     /// Reads and writes the layers of chunks without an open file.
     package let layers: Layers
 
+    let grants: Grants
     let names: NameHints
     let recovery: RecoveryLog?
     let invalidations: InvalidationQueue
@@ -43,6 +46,7 @@ package final class DataPath: Sendable {
         references: InodeReferences, invalidations: InvalidationQueue
     ) {
         (names, recovery) = (metadata.names, metadata.masters.recovery)
+        grants = metadata.grants
         (cache, readAhead, self.invalidations) = (memory.cache, memory.readAhead, invalidations)
         let number = memory.addClient()
         table = OpenTable(metadata: metadata, references: references, client: number)
@@ -72,6 +76,9 @@ package final class DataPath: Sendable {
             cache: cache, budget: budget, flushList: flushList)
         flusher = Flusher(
             metadata: metadata, files: files, writer: writer, routes: routes, budget: budget,
+            flushList: flushList, losses: losses, table: table)
+        closedFiles = ClosedFiles(
+            metadata: metadata, flusher: flusher, writer: writer, queues: queues, routes: routes,
             flushList: flushList, losses: losses, table: table)
         copier = ChunkCopier(
             metadata: metadata, files: files, replicas: replicas, flusher: flusher, routes: routes,

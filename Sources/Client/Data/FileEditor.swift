@@ -134,9 +134,9 @@ package final class FileEditor: Sendable {
         throws(FileError)
     {
         let close = closes.last()
-        try data.flusher.flushClosedFiles(before: file.inode, deadline)
+        try data.closedFiles.flushAll(before: file.inode, deadline)
         do throws(FileError) {
-            try data.flusher.checkClosedFiles(deadline)
+            try data.closedFiles.checkLosses(deadline)
             // Data does not pass through the journal, so it could overtake the sizes.
             try metadata.commitJournal(.all, deadline)
         } catch {

@@ -161,7 +161,7 @@ package final class FileMetadata: Sendable {
             if node.session.isDead { continue }
             if case .at(let place) = try locate(chunk, of: node, deadline) {
                 // No data is sent for a file whose creation is not yet committed.
-                try metadata.commitJournal(.creation(of: node.inode), deadline)
+                try metadata.commitJournal(.firstChunk(of: node.inode), deadline)
                 try layers.clearances.require(place, deadline)
                 if try announceOverwrites(of: node, deadline) { return place }
                 continue
@@ -279,7 +279,9 @@ package final class FileMetadata: Sendable {
             }
             do throws(FileError) {
                 try session.unlessEnded { () throws(FileError) in
-                    try reopen(node, in: session, deadline)
+                    try metadata.opens.during { () throws(FileError) in
+                        try reopen(node, in: session, deadline)
+                    }
                 }
             } catch {
                 guard error == .stale else { throw error }

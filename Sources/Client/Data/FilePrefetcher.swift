@@ -69,8 +69,8 @@ package final class FilePrefetcher: Sendable {
         let now = BootClock.now()
         return predictor.withLock {
             $0.noteOpen(
-                WalkPosition(inode, in: home), isCached: isCached, now: now, namespace.cachedEntries
-            )
+                WalkPosition(inode, in: home), isCached: isCached, now: now,
+                size: namespace.cachedSize, namespace.cachedEntries)
         }
     }
 
@@ -79,10 +79,19 @@ package final class FilePrefetcher: Sendable {
     /// Starts to fetch the small files among these whose metadata is cached.
     package func fetch(_ inodes: [InodeID]) {
         guard !inodes.isEmpty, let session = metadata.masters.liveSession else { return }
+        fetch(inodes.compactMap { namespace.cachedFile($0, in: session) }, in: session)
+    }
+
+    /// Starts to fetch a small file beside the query that opens it.
+    package func fetch(beforeOpening inode: InodeID) {
+        guard let version = namespace.lookedUpFile(inode), !table.isOpen(inode) else { return }
+        fetch([version], in: version.session)
+    }
+
+    private func fetch(_ versions: [FileVersion], in session: ClientSession) {
         let expiry = BootClock.now() + Self.lifetime
-        let wanted = inodes.compactMap { inode -> File? in
-            guard let version = namespace.cachedFile(inode, in: session),
-                version.attributes.kind == .file,
+        let wanted = versions.compactMap { version -> File? in
+            guard version.attributes.kind == .file,
                 (1...Self.largestFile).contains(version.attributes.size)
             else { return nil }
             let node = OpenInode(version, data: data)

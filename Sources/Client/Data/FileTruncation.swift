@@ -15,11 +15,11 @@ extension FileEditor {
         return try data.gate.truncating(to: size, deadline) { () throws(FileError) in
             let file = try namespace.attributes(of: inode, deadline).attributes
             if size < file.size, !inode.isHistorical {
-                try data.flusher.settleClosedFiles(before: inode, deadline)
+                try data.closedFiles.settleAll(before: inode, deadline)
             }
             return file
         } _: { (old) throws(FileError) in
-            if size < old { try data.flusher.checkClosedFiles(deadline) }
+            if size < old { try data.closedFiles.checkLosses(deadline) }
             if size > old, !grants.wasNeverShared(inode) {
                 _ = try truncateAtMasters(inode, to: Change.currentSize, deadline)
             }
@@ -52,11 +52,11 @@ extension FileEditor {
             mayDestroy = !grants.holds(.delegation, on: node.inode) || size < node.size
             return mayDestroy && data.flushList.hasDeferred
         } wait: { () throws(FileError) in
-            try data.flusher.settleClosedFiles(before: node.inode, deadline)
+            try data.closedFiles.settleAll(before: node.inode, deadline)
         }
         defer { data.gate.end(turn) }
         defer { node.recordSize() }
-        if mayDestroy { try data.flusher.checkClosedFiles(deadline) }
+        if mayDestroy { try data.closedFiles.checkLosses(deadline) }
         if size == 0, let emptied = try empty(node, deadline) { return emptied }
         try data.flusher.settle(node, deadline)
         let (attributes, layout) = try applyTruncation(node.inode, to: size, deadline)

@@ -182,6 +182,14 @@ package final class Flusher: Sendable {
         }
     }
 
+    /// Follows a close. If the file is likely to move to a shared directory next, its size leaves
+    /// now, beside the lookups for that rename (K64).
+    package func commitIfExporting(_ node: OpenInode) {
+        guard node.hasUnsettledWrites, grants.isExporting(node.inode) else { return }
+        attempt { (deadline) throws(FileError) in _ = try extend(node, deadline) }
+        grants.hurryJournal()
+    }
+
     // MARK: Stores and publications
 
     /// Waits until the replicas have all earlier writes to a file, without committing its size.
@@ -452,7 +460,10 @@ package final class Flusher: Sendable {
         defer { for file in pending { file.node.endExtend() } }
         for node in arrived {
             try node.beginExtend(deadline)
-            if let (settlement, end) = node.note({ $0.nextEnd(of: node.inode) }) {
+            // The file's directory may have been acquired meanwhile (K66).
+            if !grants.holds(.delegation, on: node.inode),
+                let (settlement, end) = node.note({ $0.nextEnd(of: node.inode) })
+            {
                 pending.append((node, settlement, end))
             } else {
                 node.endExtend()
@@ -550,7 +561,9 @@ package final class Flusher: Sendable {
                 }
             }
             flushList.noteSettled(through: oldest)
-            salvage.release(through: metadata.journalPosition.confirmed)
+            let position = metadata.journalPosition
+            salvage.release(through: position.confirmed)
+            losses.links.update(position)
         }
     }
 
@@ -575,7 +588,11 @@ package final class Flusher: Sendable {
             var age =
                 isUnderPressure
                 ? Self.pressureAge : state.handles.opens > 0 ? Self.sharedAge : Self.age
-            if state.writes.isEmptied, state.handles.writers == 0 { age = .zero }
+            if state.writes.isEmptied && state.handles.writers == 0
+                || state.writes.precedence != nil
+            {
+                age = .zero
+            }
             let old = now + age * -1
             let blocks = state.buffer.takeReady() + state.buffer.demand(dirtySince: old)
             let isOld = state.buffer.unsettledSince.map { $0 <= old } ?? false
@@ -585,48 +602,5 @@ package final class Flusher: Sendable {
         if !blocks.isEmpty { try writer.send(blocks, of: node, deadline) }
         if isStranded { try restore(node, deadline) }
         return isDue
-    }
-
-    // MARK: Closed files
-
-    /// A file's new name must not become durable before the writes that preceded a close (K42).
-    package func settleIfClosed(_ inode: InodeID, _ deadline: Deadline) throws(FileError) {
-        guard let node = table.node(inode), node.inspect({ $0.buffer.isDeferred }) else { return }
-        try settle(node, deadline)
-    }
-
-    /// Settles all closed files before a change destroys content of `victim` (K19). Their sizes
-    /// then precede the change in the journal. The caller must not be in the `WriteGate` (V32).
-    package func settleClosedFiles(before victim: InodeID?, _ deadline: Deadline) throws(FileError)
-    {
-        try flushClosedFiles(before: victim, deadline)
-        try checkClosedFiles(deadline)
-    }
-    /// The same, but a loss does not refuse the change.
-    func flushClosedFiles(before victim: InodeID?, _ deadline: Deadline) throws(FileError) {
-        guard metadata.hasJournal, flushList.hasDeferred else { return }
-        let closed = flushList.nodes.filter { node in
-            node.inode != victim && node.inspect { $0.buffer.isDeferred }
-        }
-        let start = BootClock.now()
-        defer { SlowRequests.note("flush of files closed earlier", since: start) }
-        try settle(closed, deadline)
-    }
-
-    /// Settles the closed files of one volume in a batch.
-    package func settleClosedFiles(in volume: VolumeID, _ deadline: Deadline) throws(FileError) {
-        let closed = flushList.nodes.filter { node in
-            node.inspect { $0.buffer.isDeferred && $0.label.volume == volume }
-        }
-        try settle(closed, deadline)
-        try checkClosedFiles(deadline)
-    }
-
-    /// Refuses to destroy content if closed files were lost (K19). It waits for no chunk server.
-    func checkClosedFiles(_ deadline: Deadline) throws(FileError) {
-        guard metadata.hasJournal else { return }
-        // The journal of a dead session is reported as lost before the change can proceed.
-        try metadata.commitJournal(.endedSession, deadline)
-        if losses.refusesRemoval(begun: deadline.begin) { throw .io }
     }
 }

@@ -6,6 +6,7 @@ package import Base
 package import ClientSessions
 import FileTree
 import Platform
+import Synchronization
 
 package final class InodeReferences: Sendable {
     /// The kernel's copy of a file's attributes (K24).
@@ -43,6 +44,8 @@ package final class InodeReferences: Sendable {
         var pages: Pages
         var count: UInt64 = 0
         var copy: Copy
+        /// The number of the last reply or other event that has concerned `copy`.
+        var event: UInt64 = 0
         /// The last name under which the kernel received the file.
         var name: NamePlace?
     }
@@ -79,28 +82,43 @@ package final class InodeReferences: Sendable {
         }
     }
     private let state = Locked(State())
+    private let events = Atomic<UInt64>(0)
     private let recovery: RecoveryLog?
 
     package init(recovery: RecoveryLog?) { self.recovery = recovery }
 
-    /// Counts a reference. `update` runs under the lock.
-    package func add(
+    /// Each `add` and `update` is an event. This is the number of the last one.
+    package var lastEvent: UInt64 { events.load(ordering: .acquiring) }
+    /// The same for one file; nil unless the kernel refers to it.
+    package func lastEvent(of inode: InodeID) -> UInt64? {
+        state.withLock { $0.references[inode]?.event }
+    }
+    private func nextEvent() -> UInt64 { events.add(1, ordering: .releasing).newValue }
+
+    /// Counts a reference. `update` runs under the lock. Returns the numbers of the file's previous
+    /// event and of this one.
+    @discardableResult package func add(
         _ inode: InodeID, named name: NamePlace?, _ first: Copy, update: (inout Copy) -> Void
-    ) {
+    ) -> (previous: UInt64, own: UInt64) {
         state.withLock { state in
             var reference =
                 state.references[inode]
                 ?? Reference(key: inode, pages: .absent, copy: first, name: name)
             reference.count += 1
             update(&reference.copy)
+            let previous = exchange(&reference.event, with: nextEvent())
             state.references.insert(reference)
             if let name, reference.name != name { state.addName(name, of: inode) }
+            return (previous, reference.event)
         }
     }
     /// Runs `body` under the lock, if the kernel refers to the file.
     package func update(_ inode: InodeID, _ body: (inout Copy) -> Void) {
         state.withLock { state in
-            _ = state.references.update(inode) { body(&$0.copy) }
+            _ = state.references.update(inode) { reference in
+                reference.event = nextEvent()
+                body(&reference.copy)
+            }
         }
     }
     package func contains(_ inode: InodeID) -> Bool {

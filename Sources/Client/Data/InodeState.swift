@@ -217,7 +217,8 @@ struct InodeState {
 
     /// Whether no call has reported data in this chunk or a later one as stored (K60).
     func isNew(chunk: UInt32) -> Bool {
-        max(attributes.size, buffer.arrivedEnd) <= FileBlock(chunk: chunk, block: 0).offset
+        writes.precedence == nil
+            && max(attributes.size, buffer.arrivedEnd) <= FileBlock(chunk: chunk, block: 0).offset
     }
     /// Applies the reply to a reallocation. The buffered writes stay what they were.
     mutating func adoptMove(_ new: Attributes, _ layout: Layout) {
@@ -295,6 +296,24 @@ struct InodeState {
         (facts.hasLoss, facts.isTailClean) = (buffer.failures > 0, writes.tailCheckedAt != nil)
         return facts
     }
+    /// The end under which the masters could recover all writes of a closed file, if they are sent
+    /// and need nothing more from the masters.
+    var sentEnd: RecoverableEnd? {
+        guard buffer.isDeferred, buffer.isSent, buffer.failures == 0, !writes.isWriting,
+            size > attributes.size, !needsAnnouncement, !map.isLayered, !session.isDead
+        else { return nil }
+        return facts(for: .fsync, at: .unsent).end
+    }
+    /// Follows each change of the buffer. Returns whether the data that the journal waits for is
+    /// stored, once that is decided. A repeated write would need the masters, so it counts as lost.
+    mutating func advancePrecedence() -> Bool? {
+        guard let precedence = writes.precedence else { return nil }
+        let isLost = buffer.failures > 0 || buffer.isStranded
+        if !isLost, precedence == .inFlight, buffer.isPending(through: buffer.tick) { return nil }
+        if isRemoved, handles.users == 0, label.volume == .none { buffer.abandon(nil) }
+        writes.precedence = isLost || buffer.isClean ? nil : .stored
+        return precedence == .inFlight ? !isLost : nil
+    }
     /// Whether a crash could leave new content under the mtime that others know (K50).
     var needsAnnouncement: Bool {
         writes.overwrites(known: attributes.size) && !isRemoved && !isNameless
@@ -310,6 +329,8 @@ struct InodeState {
     mutating func nextEnd(
         of inode: InodeID, atLeast least: UInt64 = 0, _ now: Timestamp = .zero
     ) -> (Settlement, FileEnd)? {
+        // The commit of a part would close the end that stands for the whole (K63).
+        guard writes.precedence != .inFlight else { return nil }
         var settlement = buffer.settlement(of: attributes.size)
         if settlement == nil, least > 0 {
             settlement = Settlement(ofNothingAt: date(now))
@@ -360,7 +381,7 @@ struct InodeState {
             layout.truncation != map.truncation || validity.changedAt > session.aliveAt
             || !(isContent(of: attributes)
                 || writes.explains(attributes, after: self.attributes.size))
-        session = new
+        (session, writes.precedence) = (new, nil)
         (label, stamp) = (VolumeLabel(volume: attributes.volume, epoch: epoch), layout.stamp)
         handles.takeOpens()
         handles.countOpen()

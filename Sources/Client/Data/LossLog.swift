@@ -36,9 +36,11 @@ package final class LossLog: Sendable {
     private let hasFailed = Atomic<Bool>(false)
     /// The content of lost files.
     package let salvage: Salvage
+    package let links: UnconfirmedLinks
 
     init(names: NameHints, recovery: RecoveryLog?, salvage: Salvage) {
         (self.names, self.recovery, self.salvage) = (names, recovery, salvage)
+        links = UnconfirmedLinks(recovery: recovery)
         let isFirst = recovery?.hasPredecessor != true
         state = Locked(State(pending: PendingErrors(recovery), knowsRemovalPause: isFirst))
     }
@@ -162,6 +164,7 @@ package final class LossLog: Sendable {
 
     /// Continues with a record of an earlier process.
     package func inherit(_ record: RecoveryRecord, _ entry: RecoveryLog.Entry) {
+        if case .linker(let process) = record { return links.inherit(process, entry) }
         state.withLock { state in
             switch record {
             case .losses(let count, let error, let failsSync, let failsNameSync):

@@ -26,12 +26,13 @@ package final class OpenInode: Sendable {
     /// Weak, because the list retains dirty files.
     private weak let flushList: FlushList?
     let losses: LossLog
+    private let grants: Grants
     private let names: NameHints
     private let recovery: RecoveryLog?
 
     init(_ version: FileVersion, data: DataPath) {
         inode = version.attributes.inode
-        budget = data.budget
+        (budget, grants) = (data.budget, data.grants)
         flushList = data.flushList
         (losses, names, recovery) = (data.losses, data.names, data.recovery)
         let layout = version.layout
@@ -74,10 +75,12 @@ package final class OpenInode: Sendable {
     /// Makes any change. Wakes waiting threads, updates the budget and records losses.
     func change<Result>(_ body: (inout InodeState) -> Result) -> Result {
         var (delta, mustList) = (0, false)
+        var ended: (isStored: Bool, session: ClientSession)?
         let result = state.update { state -> Result in
             let (before, wasDeferred) = (state.buffer.accounts, state.buffer.isDeferred)
             let result = body(&state)
             if state.buffer.hasGaps { state.buffer.closeGaps(beyond: state.attributes.size) }
+            if let isStored = state.advancePrecedence() { ended = (isStored, state.session) }
             mustList = !state.buffer.isClean && state.writes.enterFlushList()
             let after = state.buffer.accounts
             delta = after.bytes - before.bytes
@@ -96,6 +99,9 @@ package final class OpenInode: Sendable {
         }
         if delta != 0 { budget.adjust(inode, by: delta) }
         if mustList { flushList?.add(self) }
+        if let ended {
+            grants.endDependency(on: inode, isStored: ended.isStored, in: ended.session)
+        }
         return result
     }
 
@@ -179,7 +185,9 @@ package final class OpenInode: Sendable {
     /// Discards the buffered writes of a removed file that has no handle left.
     package func discardIfUnused() {
         change { state in
-            if state.handles.users == 0 { state.buffer.abandon(nil) }
+            if state.handles.users == 0, state.writes.precedence != .inFlight {
+                state.buffer.abandon(nil)
+            }
         }
     }
     /// The masters do not have the file. Only its open handles can miss the buffered data.
@@ -193,7 +201,8 @@ package final class OpenInode: Sendable {
     /// Excludes other writes and truncations until `endWrite`. Errors: interrupted, timedOut.
     func beginWrite(_ deadline: Deadline) throws(FileError) {
         try state.wait(deadline) { state -> Void? in
-            state.pages.prefills == 0 && state.writes.beginWrite() ? () : nil
+            state.pages.prefills == 0 && state.writes.precedence == nil && state.writes.beginWrite()
+                ? () : nil
         }
     }
     func endWrite() { state.update { $0.writes.endWrite() } }

@@ -250,6 +250,7 @@ package final class OpenTable: Sendable {
     }
     /// Removes a file that has no references and no unsettled writes, and notifies the leader.
     func release(_ node: OpenInode, isUrgent: Bool = false) {
+        var isAdopted = false
         let opens = known.withLock { known -> Int in
             node.note { state -> Int in
                 guard state.handles.users == 0, state.buffer.isClean,
@@ -265,8 +266,12 @@ package final class OpenTable: Sendable {
                     if state.hasUnreportedLoss { known.lost.add(node.inode) }
                     if let recovery { state.records.end(recovery) }
                 }
+                isAdopted = exchange(&state.handles.isAdopted, with: false)
                 return state.handles.takeOpens()
             }
+        }
+        if isAdopted {
+            metadata.grants.closeAdopted(node.inode, isRetained: references.isRetained(node.inode))
         }
         for _ in 0..<opens { metadata.close(node.inode, in: node.session, isUrgent: isUrgent) }
     }

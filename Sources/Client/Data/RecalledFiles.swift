@@ -7,6 +7,8 @@ package import ClientSessions
 import Platform
 
 package struct RecalledFiles: OpenFiles {
+    private static let idleTimeout = Interval.milliseconds(20)
+
     private let data: DataPath
     private var table: OpenTable { data.table }
     private var flusher: Flusher { data.flusher }
@@ -22,15 +24,12 @@ package struct RecalledFiles: OpenFiles {
             FileUse(
                 inode: inode, volume: $0.label.volume, hasWriter: $0.handles.writers > 0,
                 isBusy: !$0.buffer.isClean || $0.writes.isWriting,
-                oldestWrite: $0.buffer.oldestWrite,
+                precedesJournal: $0.writes.precedence != nil, oldestWrite: $0.buffer.oldestWrite,
                 isRegistered: $0.handles.opens > 0, owners: $0.attributes.owners,
                 growth: $0.size - $0.attributes.size,
                 kept: $0.isRemoved && !$0.isNameless && $0.handles.users > 0
                     ? $0.attributes.usage : .zero)
         }
-    }
-    package func awaitLastWriter(of inode: InodeID, until end: Instant) {
-        table.node(inode)?.wait(atMost: end - BootClock.now()) { $0.handles.writers == 0 }
     }
 
     package func settle(_ inode: InodeID, _ deadline: Deadline) throws(FileError) {
@@ -66,6 +65,43 @@ package struct RecalledFiles: OpenFiles {
         guard let node = table.node(inode) else { return false }
         try open(node.inspect { $0.isWritable })
         node.note { $0.handles.countOpen() }
+        return true
+    }
+
+    package func whileIdle(
+        _ inodes: [InodeID], in session: ClientSession, _ deadline: Deadline,
+        adopt: ([InodeID]) throws(FileError) -> Bool
+    ) throws(FileError) -> Bool {
+        let nodes = inodes.compactMap(table.node).filter(table.use)
+        var (writing, extending) = ([OpenInode](), [OpenInode]())
+        defer {
+            for node in extending { node.endExtend() }
+            for node in writing { node.endWrite() }
+            for node in nodes { table.close(node) }
+        }
+        // A call that has the file may be waiting for the end of the acquisition.
+        let brief = deadline.within(Self.idleTimeout)
+        for node in nodes {
+            try node.beginWrite(brief)
+            writing.append(node)
+        }
+        try flusher.settle(nodes, deadline)
+        for node in nodes {
+            try node.beginExtend(deadline)
+            extending.append(node)
+        }
+        // Under the delegation, nothing reveals what other clients have written before it.
+        try data.files.refresh(nodes, deadline)
+        let areIdle = nodes.allSatisfy { node in
+            node.inspect { $0.session === session && $0.handles.opens > 0 && $0.buffer.isClean }
+        }
+        guard areIdle, try adopt(nodes.map(\.inode)) else { return false }
+        for node in nodes {
+            node.note { state in
+                state.handles.isAdopted = true
+                state.writes.forgetTailCheck()
+            }
+        }
         return true
     }
 

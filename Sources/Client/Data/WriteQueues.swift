@@ -244,6 +244,17 @@ final class WriteQueues: Sendable {
         return state.withLock { $0.setQueues[key]?.queues.count ?? 0 } < BlockFiller.batch
     }
 
+    /// Whether a write with a fill is queued for the set. Such a write can need the journal.
+    func hasFills(for set: SetID, _ session: ClientSession) -> Bool {
+        let key = Key(session: session.id, set: set)
+        return state.withLock { state in
+            state.setQueues[key]?.queues.keys.contains {
+                if case .overlay = $0 { true } else { false }
+            }
+                ?? false
+        }
+    }
+
     /// The replica sets with unanswered writes, in ascending order.
     var busySets: [SetID] { Set(state.withLock { $0.setQueues.keys.map(\.set) }).sorted() }
 

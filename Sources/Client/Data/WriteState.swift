@@ -6,6 +6,9 @@ import ClientPure
 import ClientSessions
 
 struct WriteState {
+    /// How far the data of a closed file has come that precedes the journal (K63).
+    enum Precedence { case inFlight, stored }
+
     /// The attempts to move one chunk. Their pauses add up to about four seconds.
     private static let moveAttempts = 10
 
@@ -21,6 +24,9 @@ struct WriteState {
     private var firstOverwrite: UInt64?
     /// An open of this client has created the file, and no `close` or sync has followed (K46).
     var isNew = false
+    /// Nil unless the journal waits for all writes, or has done so. Until they are settled, the
+    /// file then takes no further write.
+    var precedence: Precedence?
     /// Who has written last, if the file is in a volume.
     var author: Author?
     /// This client emptied the file. The new content is sent as soon as its last writer closes, so
@@ -72,6 +78,7 @@ struct WriteState {
     mutating func noteTruncation() { tail = FileTail() }
     mutating func noteLoss() { (tail, tailCheckedAt) = (FileTail(), nil) }
     mutating func noteTailChecked(at time: Instant) { tailCheckedAt = time }
+    mutating func forgetTailCheck() { tailCheckedAt = nil }
     mutating func notePunch() { isPunched = true }
     mutating func noteEmptied() { isEmptied = true }
     mutating func noteTime(isExplicit: Bool) { isDated = isExplicit }
@@ -120,6 +127,8 @@ struct HandleCounts {
     private(set) var opens = 0
     /// The file has been open outside a delegation, where other clients can change it.
     private(set) var isShared = false
+    /// A later delegation keeps the file until it leaves the table (K66).
+    var isAdopted = false
 
     mutating func retain() { users += 1 }
     mutating func release() { users -= 1 }

@@ -27,6 +27,8 @@ package struct ClientOptions: Sendable {
     package var author: Author.Source?
     /// Whether that caller takes a change of names or attributes for durable once it has returned.
     package var callerNeedsCommit: (@Sendable () -> Bool)?
+    /// The process of that caller, if it is known. The link of an unknown one waits for its commit.
+    package var callingProcess: (@Sendable () -> UnconfirmedLinks.Process?)?
     /// Where a mount keeps the state that its successor needs.
     package var recovery: RecoveryLog?
     /// Receives each new list of masters, one call at a time. It must not block.

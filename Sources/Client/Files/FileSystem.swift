@@ -39,6 +39,7 @@ package final class FileSystem: Sendable {
     let storedSizes = StoredSizes()
     let reporter: Reporter
     let isMount: Bool
+    let callingProcess: @Sendable () -> UnconfirmedLinks.Process?
     let refusalLog = Locked(LogThrottle())
     package let timeout: Interval?
     private let fileTimeout: Interval?
@@ -87,6 +88,7 @@ package final class FileSystem: Sendable {
         locks = FileLocks(recalls)
         editor = FileEditor(metadata, data, namespace, locks, timeout: options.fileDeadline)
         accesses = AccessTimes(options.accessRule)
+        callingProcess = options.callingProcess ?? { nil }
         isMount = options.label.hasPrefix(ClientView.mountPrefix)
         reporter = Reporter(metadata: metadata, data: data, connector: connector, isMount: isMount)
         prefetcher = FilePrefetcher(namespace: namespace, metadata: metadata, data: data)

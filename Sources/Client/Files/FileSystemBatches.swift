@@ -60,11 +60,14 @@ extension FileSystem {
         guard !metadata.hasJournal else { throw .notSupported }
         let (session, epoch) = (try masters.session(deadline(cancellation)), grants.epoch)
         let queries = inodes.map { Query.open($0, forWriting: options.write) }
-        return try table.watching { (mark) throws(FileError) in
-            try masters.askTogether(queries, in: session) { deadline(cancellation) }.map { result in
-                guard case .success(let reply) = result else { return nil }
-                let version = FileVersion(reply.attributes, reply.layout, session, epoch: epoch)
-                return adopt(version, options, since: mark)
+        return try metadata.opens.during { () throws(FileError) in
+            try table.watching { (mark) throws(FileError) in
+                try masters.askTogether(queries, in: session) { deadline(cancellation) }.map {
+                    result in
+                    guard case .success(let reply) = result else { return nil }
+                    let version = FileVersion(reply.attributes, reply.layout, session, epoch: epoch)
+                    return adopt(version, options, since: mark)
+                }
             }
         }
     }

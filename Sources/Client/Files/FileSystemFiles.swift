@@ -63,12 +63,16 @@ extension FileSystem {
     ) throws(FileError) -> (OpenFile, Attributes) {
         if inode.isHistorical, options.write || options.truncate { throw .readOnly }
         let deadline = deadline(cancellation)
+        if options.truncate || options.write && options.append { namespace.expectChange(of: inode) }
         let (file, shown) = try table.keeping(inode) { () throws(FileError) in
             try open(inode, options, deadline)
         }
         do throws(FileError) {
             try admit(file, shown, cancellation)
-            if options.write { try file.node.awaitPrefills(deadline) }
+            if options.write {
+                try data.closedFiles.settleIfOrdered(file.node, deadline)
+                try file.node.awaitPrefills(deadline)
+            }
             guard options.truncate else { return (file, shown) }
             let emptied = try data.losses.emptying(inode) { () throws(FileError) in
                 shown.size > 0 || !file.isLocal
@@ -191,6 +195,7 @@ extension FileSystem {
         if let log = recovery { file.removeRecord(from: log) }
         locks.released(file.id)
         data.reader.windows.close(file)
+        if file.isLocal { data.flusher.commitIfExporting(file.node) }
         table.close(file)
         if file.options.write, !file.isLocal { recalls.didCloseWriter(of: file.inode) }
         if file.isLocal,
@@ -226,6 +231,11 @@ extension FileSystem {
         _ inode: InodeID, _ changes: AttributeChanges, size: UInt64?, _ deadline: Deadline
     ) throws(FileError) -> Attributes {
         var attributes: Attributes?
+        if let size, keepsSize(inode, size) {
+            var changes = changes
+            changes.modified = changes.modified ?? .now
+            return try change(inode, changes, size: nil, deadline)
+        }
         if let size {
             guard size <= Limits.fileSize else { throw .tooLarge }
             func resize() throws(FileError) -> Attributes {
@@ -234,6 +244,7 @@ extension FileSystem {
             attributes = size == 0 ? try data.losses.emptying(inode, resize) : try resize()
         } else if changes.modified != nil, let node = table.node(inode) {
             // Neither a later commit nor a recovery of the file's end may overwrite the new mtime.
+            try data.closedFiles.settleIfOrdered(node, deadline)
             if !grants.holds(.delegation, on: inode) {
                 try data.flusher.settle(node, deadline)
             } else if grants.holds(.openEnd(isLonger: false), on: inode) {
@@ -265,6 +276,15 @@ extension FileSystem {
         }
         if let attributes { return attributes }
         return try self.attributes(of: inode, deadline)
+    }
+
+    /// Whether a truncation changes only the mtime, so that it need not wait for buffered data.
+    /// Programs that write in place end with such a call.
+    private func keepsSize(_ inode: InodeID, _ size: UInt64) -> Bool {
+        guard size > 0, grants.holds(.delegation, on: inode),
+            let file = table.node(inode)?.attributes
+        else { return false }
+        return file.size == size && file.flags.isEmpty
     }
 
     private func apply(_ changes: AttributeChanges, to inode: InodeID, _ deadline: Deadline)

@@ -151,7 +151,7 @@ extension FileSystem {
                 parent: parent, name: name, kind: .symlink, mode: 0o777, user: user, group: group,
                 target: target), cancellation)
     }
-    /// Creates a durable hard link (K42). Errors: exists, tooManyLinks, notPermitted (a directory),
+    /// Creates a hard link (K42, K65). Errors: exists, tooManyLinks, notPermitted (a directory),
     /// io (content of the file is lost).
     package func link(
         _ inode: InodeID, _ parent: InodeID, _ name: [UInt8],
@@ -162,27 +162,35 @@ extension FileSystem {
         let deadline = deadline(cancellation)
         try checkNew(name, in: parent, deadline)
         return try table.keeping(inode) { () throws(FileError) in
-            try data.flusher.settleIfClosed(inode, deadline)
-            // This check must not count as the report, because git tries a rename next.
-            let outcome = try namespace.giveName(by: change, deadline) { () throws(FileError) in
-                if data.losses.isUnreported(inode) { throw .io }
+            let before = metadata.journalPosition
+            let outcome = try metadata.durably(deadline) { () throws(FileError) in
+                try data.closedFiles.order(inode, deadline)
+                // This check must not count as the report, because git tries a rename next.
+                return try namespace.giveName(to: inode, by: change, deadline) {
+                    () throws(FileError) in
+                    if data.losses.isUnreported(inode) { throw .io }
+                }
             }
-            // git publishes each object by a link, and never syncs it. It outlives a crash of the
-            // mount, and would then store an index that names a lost object.
-            try metadata.commitJournal(.all, deadline)
+            let after = metadata.journalPosition
+            if after.confirmed < after.made, let process = callingProcess() {
+                data.losses.links.add(process, after: before, after)
+            } else {
+                try metadata.commitJournal(.all, deadline)
+                if metadata.journalPosition.lost > before.made { throw .io }
+            }
             return try entry(outcome)
         }
     }
-    /// Settles the closed file whose name is about to move (K42). Any of them may lie below a
+    /// Orders the closed file whose name is about to move (K42). Any of them may lie below a
     /// directory.
-    private func settleClosedFiles(
+    private func orderClosedFiles(
         at parent: InodeID, _ name: [UInt8], _ deadline: Deadline
     ) throws(FileError) {
         let (found, isDelegated) = namespace.target(parent, name)
         guard isDelegated, found?.kind != .directory else {
-            return try data.flusher.settleClosedFiles(before: nil, deadline)
+            return try data.closedFiles.orderAll(before: nil, deadline)
         }
-        if let found { try data.flusher.settleIfClosed(found.inode, deadline) }
+        if let found { try data.closedFiles.order(found.inode, deadline) }
     }
     /// Removes a name. Errors: notFound, isDirectory.
     package func unlink(
@@ -210,7 +218,7 @@ extension FileSystem {
             isUnlinked && $0.kind != .directory && $0.links == 1 ? $0.inode : nil
         }
         if !isDelegated || victim.map(hasDurableContent) == true {
-            try data.flusher.settleClosedFiles(before: doomed, deadline)
+            try data.closedFiles.orderAll(before: doomed, deadline)
         }
         guard let doomed else { return try done(body([])) }
         // A volume keeps the file as a deleted one, with all its content (V11).
@@ -218,7 +226,7 @@ extension FileSystem {
             node.hasUnsettledWrites
         {
             // Flushing its closed files in one batch saves later removals their own flush.
-            try data.flusher.settleClosedFiles(in: volume, deadline)
+            try data.closedFiles.settleAll(in: volume, deadline)
             try data.flusher.settle(node, deadline)
         }
         let isRetained = references.retainRemoved(
@@ -274,8 +282,8 @@ extension FileSystem {
         _ flags: RenameFlags, _ whiteout: Whiteout?, _ remover: Remover?, _ deadline: Deadline,
         _ cancellation: Cancellation?
     ) throws(FileError) -> [Attributes] {
-        try settleClosedFiles(at: parent, name, deadline)
-        if flags.contains(.exchange) { try settleClosedFiles(at: newParent, newName, deadline) }
+        try orderClosedFiles(at: parent, name, deadline)
+        if flags.contains(.exchange) { try orderClosedFiles(at: newParent, newName, deadline) }
         let moved = namespace.target(parent, name).attributes
         let exchanged =
             flags.contains(.exchange) ? namespace.target(newParent, newName).attributes : nil
@@ -286,7 +294,8 @@ extension FileSystem {
             let change = Change.rename(
                 parent: parent, name: name, newParent: newParent, newName: newName, flags: flags,
                 holders: holders, whiteout: whiteout, by: remover)
-            return try namespace.giveName(by: change, deadline) { () throws(FileError) in
+            return try namespace.giveName(to: moved?.inode, by: change, deadline) {
+                () throws(FileError) in
                 try checkLoss(of: parent, name, cancellation)
             }
         }
@@ -301,10 +310,14 @@ extension FileSystem {
         return [moved, exchanged].compactMap(\.self)
     }
 
-    /// A file with lost writes must not get a new name.
+    /// A file with lost writes must not get a new name, and a process with lost links must not
+    /// publish one.
     private func checkLoss(
         of parent: InodeID, _ name: [UInt8], _ cancellation: Cancellation?
     ) throws(FileError) {
+        if data.losses.links.takeLoss(of: callingProcess, { metadata.journalPosition }) {
+            throw .io
+        }
         guard data.losses.hasAny else { return }
         let moved = try lookup(parent, name, cancellation)
         // A `close` may have returned the error, but the program may have ignored that.

@@ -17,7 +17,12 @@ extension FileSystem {
     package func prefetchIfSmall(_ file: OpenFile) {
         guard table.count <= Self.prefetchedFiles else { return }
         let size = file.node.size
-        if size > 0, size <= ReadAhead.smallest { prefetch(file, count: Int(size)) }
+        if size > 0, size <= Limits.smallFile { prefetch(file, count: Int(size)) }
+    }
+
+    /// The same just before an open for reading, so that the fetch runs beside its query.
+    package func prefetchIfSmall(beforeOpening inode: InodeID) {
+        if table.count <= Self.prefetchedFiles { prefetcher.fetch(beforeOpening: inode) }
     }
 
     /// Starts to fetch small files that the caller has listed and will open next.

@@ -115,6 +115,7 @@ extension FileSystem {
         throws(FileError)
     {
         let result = Result(catching: sync)
+        data.losses.links.update(metadata.journalPosition)
         if case .failure(let error) = result, error != .io { throw error }
         if let error = takeError() { throw error }
         try result.get()

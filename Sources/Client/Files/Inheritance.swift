@@ -61,7 +61,8 @@ struct Inheritance {
                 }
                 if !abandoned.contains(handle.request) { handles[handle.number] = handle }
                 replacedEntries.append(entry)
-            case .losses, .removalsResumed, .lostPath, .lostIn: losses.inherit(record, entry)
+            case .losses, .removalsResumed, .lostPath, .lostIn, .linker:
+                losses.inherit(record, entry)
             case .settled, .unsynced, .failures, .retained, .sized:
                 add(record, names)
                 replacedEntries.append(entry)

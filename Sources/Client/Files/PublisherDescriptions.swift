@@ -85,13 +85,15 @@ extension Publisher {
     {
         try client.masters.inSession(deadline) { (session) throws(FileError) in
             let epoch = client.grants.epoch
-            return try client.table.watching { (mark) throws(FileError) in
-                let reply = try describe(request, in: session, deadline)
-                guard let layout = reply.layout, case let last?? = reply.items.last else {
-                    return (reply, nil)
+            return try metadata.opens.during { () throws(FileError) in
+                try client.table.watching { (mark) throws(FileError) in
+                    let reply = try describe(request, in: session, deadline)
+                    guard let layout = reply.layout, case let last?? = reply.items.last else {
+                        return (reply, nil)
+                    }
+                    let version = FileVersion(last.attributes, layout, session, epoch: epoch)
+                    return (reply, client.adopt(version, Self.reading, since: mark))
                 }
-                let version = FileVersion(last.attributes, layout, session, epoch: epoch)
-                return (reply, client.adopt(version, Self.reading, since: mark))
             }
         }
     }

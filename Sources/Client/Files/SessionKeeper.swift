@@ -20,6 +20,9 @@ struct SessionKeeper: Sendable {
     private var unsettled: [InodeID] = []
     /// The value of `leaderChanges` when all open files were last registered.
     private var registeredLeader: Int?
+    /// The leadership that the client follows, and the last open that an earlier one may answer.
+    /// That number is nil once the leader knows all open files.
+    private var followed: (leader: UInt64, lastOpen: UInt64?) = (0, nil)
     /// The leader keeps every removed file for a successor until that has registered (K32).
     private var awaitsTakeover: Bool
     private var metadata: MetadataClient { client.metadata }
@@ -41,6 +44,7 @@ struct SessionKeeper: Sendable {
             releaseForgotten()
             // After a failure, the next round tries again.
             try? client.recalls.withdrawOverwrites(.idle, Deadline(Limits.requestTimeout))
+            try? confirmOpenFiles()
             data.losses.recordRemovalPause()
             if awaitsTakeover, table.isComplete { (due, awaitsTakeover) = (.zero, false) }
             guard BootClock.now() >= due else { continue }
@@ -120,6 +124,25 @@ struct SessionKeeper: Sendable {
             try metadata.ask(.notice(query), in: session, Deadline(Limits.sessionRenewal))
         } while !rest.isEmpty
         registeredLeader = leaderChanges
+    }
+
+    /// Tells a new leader that it knows all open files, so that it delegates again without waiting
+    /// for a session term (K13).
+    private mutating func confirmOpenFiles() throws(FileError) {
+        let leader = client.grants.leader
+        if leader != followed.leader { followed = (leader, metadata.opens.last) }
+        guard let last = followed.lastOpen, table.isComplete, let session = masters.liveSession,
+            metadata.opens.wait(through: last, atMost: .zero)
+        else { return }
+        let deadline = Deadline(Limits.requestTimeout)
+        if try masters.isUpgraded(in: session, deadline) {
+            registeredLeader = nil
+            try registerOpenFiles(session)
+            // A deposed leader may have received some of them.
+            guard registeredLeader == masters.leaderChanges else { return }
+            try metadata.ask(.notice(.registered(leader: leader)), in: session, deadline)
+        }
+        followed.lastOpen = nil
     }
 
     /// Reopens the files of an ended session at once, so that unlinked ones are kept (K13). Returns

@@ -9,10 +9,14 @@
 // A reply that cannot wait does not show the change: a listing omits the attributes, and a short
 // read fails, so that the kernel repeats it. The kernel does not repeat an attribute request, so a
 // reply to one with a smaller size or new permissions precedes the invalidation.
+//
+// An invalidation also makes the kernel discard the attributes of the lookup that it precedes. They
+// answer the attribute request that follows, unless a newer reply or an own change may exist.
 
 package import Base
 package import Client
 package import ClientData
+import ClientMetadata
 import ClientPure
 import ClientSessions
 import Platform
@@ -23,14 +27,25 @@ package final class ReplyOrder: Sendable {
     /// A file that has not changed for this long is read through the page cache again.
     private static let quietTime = Interval.seconds(60)
 
-    private let masters: MasterSession
+    /// The state of the mount before a lookup.
+    package struct Mark {
+        fileprivate let event, changes: UInt64
+    }
+    private struct Discarded {
+        let attributes: Attributes
+        let event, changes: UInt64
+        let at: Instant
+    }
+
+    private let discarded = Locked(RecentTable<InodeID, Discarded>(generation: 128))
+    private let metadata: MetadataClient
     private let kernel: any KernelNotifier
     private let table: OpenTable
     private let references: InodeReferences
     private let queue: InvalidationQueue
 
     package init(_ client: FileSystem, _ kernel: any KernelNotifier) {
-        (self.kernel, masters) = (kernel, client.masters)
+        (self.kernel, metadata) = (kernel, client.metadata)
         (table, references, queue) = (client.table, client.references, client.invalidations)
     }
 
@@ -69,14 +84,16 @@ package final class ReplyOrder: Sendable {
     }
 
     /// Precedes a reply that gives the kernel a reference to an inode other than a directory.
-    /// With `invalidates`, the kernel's attributes are discarded even if they seem unchanged.
+    /// With `invalidates`, the kernel's attributes are discarded even if they seem unchanged. A
+    /// lookup passes its `mark`.
     package func willSendEntry(
-        _ file: Attributes, named name: NamePlace?, invalidates: Bool = false
+        _ file: Attributes, named name: NamePlace?, invalidates: Bool = false,
+        since mark: Mark? = nil
     ) {
-        var isOpen = false
+        var (isOpen, isDiscarded) = (false, false)
         let new = InodeReferences.Copy(file)
-        references.add(file.inode, named: name, new) { copy in
-            isOpen = copy.handles > 0
+        let events = references.add(file.inode, named: name, new) { copy in
+            (isOpen, isDiscarded) = (copy.handles > 0, invalidates || copy.digest != new.digest)
             copy.noteSize(file.size)
             if invalidates {
                 kernel.dropAttributes(of: file.inode)
@@ -85,6 +102,22 @@ package final class ReplyOrder: Sendable {
             if !isOpen { replace(&copy, with: new, of: file.inode) }
         }
         if isOpen, let node = table.node(file.inode) { awaitInvalidation(of: node) }
+        guard isDiscarded, !isOpen, let mark, events.previous <= mark.event,
+            !metadata.grants.mayHaveJournaled(file.inode)
+        else { return }
+        let entry = Discarded(
+            attributes: file, event: events.own, changes: mark.changes, at: BootClock.now())
+        discarded.withLock { $0.set(file.inode, to: entry) }
+    }
+
+    package var mark: Mark { Mark(event: references.lastEvent, changes: metadata.changeCount) }
+
+    /// The attributes of a file's last reply, if the kernel has discarded them within `maxAge`.
+    package func discardedAttributes(of inode: InodeID, maxAge: Interval) -> Attributes? {
+        guard let entry = discarded.withLock({ $0[inode] }), BootClock.now() - entry.at < maxAge,
+            entry.changes == metadata.changeCount, entry.event == references.lastEvent(of: inode)
+        else { return nil }
+        return entry.attributes
     }
 
     private func replace(
@@ -153,7 +186,7 @@ package final class ReplyOrder: Sendable {
     /// cache (K26). The kernel takes a page and the size in two steps, which no reply can order.
     package func hasUnstableSize(_ file: OpenFile) -> Bool {
         guard let changed = file.node.lastChangeIfResized(references) else { return false }
-        return masters.writeTime() - changed < Self.quietTime
+        return metadata.masters.writeTime() - changed < Self.quietTime
     }
 
     package func didClose(_ file: OpenFile) { file.node.removeKernelHandle(in: references) }

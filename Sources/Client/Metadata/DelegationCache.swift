@@ -35,6 +35,8 @@ final class DelegationCache: Sendable {
         /// Calls inside `remotely`. No new one starts while `isAcquiring`.
         var remoteCalls = 0
         var isAcquiring = false
+        /// The files of the calls inside `locking`.
+        var lockCalls: [InodeID] = []
         /// The locks for which local threads are waiting.
         var waits: [FileLock] = []
         var records: JournalRecords?
@@ -64,8 +66,14 @@ final class DelegationCache: Sendable {
         self.writeLeases = writeLeases
     }
 
+    /// Runs `body` under the lock, unless the journal has left `session`.
+    func withCore<Value>(in session: ClientSession, _ body: (inout DelegatedTree) -> Value)
+        -> Value?
+    {
+        state.withLock { $0.session === session ? body(&$0.core) : nil }
+    }
     /// Runs `body` under the lock. Returns nil if there is no live session.
-    private func withCore<Value>(_ body: (inout DelegatedTree) -> Value?) -> Value? {
+    func withCore<Value>(_ body: (inout DelegatedTree) -> Value?) -> Value? {
         guard isEnabled else { return nil }
         return state.withLock { $0.session?.isDead == false ? body(&$0.core) : nil }
     }
@@ -169,7 +177,7 @@ final class DelegationCache: Sendable {
             if let need, let tenure, !quotas.fits(need.charge, in: tenure, now: now) {
                 return (.masters, need)
             }
-            state.core.placesAhead = !state.writesBack && session.isUpgraded
+            state.core.placing = (isAllowed: session.isUpgraded, isCertain: !state.writesBack)
             let made = state.core.make(
                 change, at: time, now: now, isRecoverable: isRecoverable, terms: terms,
                 by: need == nil ? nil : author)
@@ -250,7 +258,7 @@ final class DelegationCache: Sendable {
             return nil
         }
     }
-    private func wake() {
+    func wake() {
         if state.withLock({ $0.isIdle }) { state.update { $0.isIdle = false } }
     }
 
@@ -313,6 +321,25 @@ final class DelegationCache: Sendable {
         defer { state.update { $0.remoteCalls -= 1 } }
         return try body()
     }
+
+    /// Like `remotely`, for a change of a file's locks. That can wait long at the masters, so it
+    /// keeps only the file's own directory from being acquired. An acquisition may be waiting for
+    /// an append to end, so the request for an append right never `waits`.
+    func locking<Value>(
+        _ file: InodeID, waits: Bool, _ deadline: Deadline, _ body: () throws(FileError) -> Value
+    ) throws(FileError) -> Value {
+        guard isEnabled else { return try body() }
+        try state.wait(deadline) { waits && $0.isAcquiring ? nil : $0.lockCalls.append(file) }
+        defer {
+            state.withLock { state in
+                if let index = state.lockCalls.firstIndex(of: file) {
+                    state.lockCalls.remove(at: index)
+                }
+            }
+        }
+        return try body()
+    }
+    var lockCalls: [InodeID] { state.withLock { $0.lockCalls } }
 
     /// Runs `body`, which adds or removes directory content, while no remote call is in progress.
     /// Returns nil if that moment does not come soon.
@@ -377,10 +404,12 @@ final class DelegationCache: Sendable {
     }
 
     /// Returns whether the close has deleted the file.
-    func closeFile(_ inode: InodeID, isRetained: Bool) -> Bool {
+    func closeFile(_ inode: InodeID, isAdopted: Bool = false, isRetained: Bool) -> Bool {
         guard isEnabled else { return false }
         defer { wake() }
-        return state.withLock { $0.core.closeFile(inode, isRetained: isRetained) }
+        return state.withLock {
+            $0.core.closeFile(inode, isAdopted: isAdopted, isRetained: isRetained)
+        }
     }
 
     /// Releases removed files. Returns those that only the masters can release.
@@ -416,12 +445,12 @@ final class DelegationCache: Sendable {
     }
     /// Waits until the entries up to `mark` are committed. Errors: io (they were lost), noSpace,
     /// interrupted, timedOut.
-    func confirm(_ deadline: Deadline, through mark: (borrowing DelegatedTree) -> UInt64)
+    func confirm(_ deadline: Deadline, through mark: (inout DelegatedTree) -> UInt64)
         throws(FileError)
     {
         guard isEnabled else { return }
         let (last, session) = state.withLock { state in
-            let last = mark(state.core)
+            let last = mark(&state.core)
             return (last, state.core.told < last ? state.core.session : nil)
         }
         guard let session else { return }
@@ -519,7 +548,8 @@ final class DelegationCache: Sendable {
 
     /// Starts to return the recalled directories that this client holds.
     func recall(_ directories: [InodeID]) {
-        if !directories.isEmpty { state.update { $0.core.recall(directories) } }
+        guard !directories.isEmpty else { return }
+        state.update { $0.core.recall(directories, now: BootClock.now()) }
     }
     /// The inodes that this client neither holds as directories nor is about to be granted.
     func unknown(_ inodes: [InodeID]) -> [InodeID] {

@@ -1,11 +1,13 @@
 // Acquires leases (K17) and delegations (K1) of existing directories, as `GrantPolicy` advises.
 //
 // Invariant: while a directory is being acquired, this client has no change in progress at the
-// masters and none of the directory's files open. The received content therefore stays current.
+// masters. It reads the content again once the directory's open files are idle (K66). The content
+// therefore stays current.
 
 import Base
 import ClientPure
 import ClientSessions
+import FileTree
 import Logging
 import Platform
 import Wire
@@ -49,12 +51,17 @@ struct DirectoryDelegator: Sendable {
     ) -> LeaseRequest? {
         guard !directory.isHistorical,
             delegations.inspect({ $0.holds(directory) }) == false,
-            let (names, isWalk) = metadata.grants.policy.withLock({
+            var (names, isWalk) = metadata.grants.policy.withLock({
                 $0.lease(for: directory, read, now: BootClock.now())
-            }),
-            let (number, leader) = metadata.grants.leases.beginRequest(for: directory, in: session)
+            })
         else { return nil }
         let name = if case .lookup(let name) = read { name } else { [UInt8]() }
+        let leases = metadata.grants.leases
+        if !name.isEmpty, !leases.hasRoom { (names, isWalk) = (0, false) }
+        guard
+            let (number, leader) = leases.beginRequest(
+                for: directory, hasEntries: names > 0, in: session)
+        else { return nil }
         return LeaseRequest(
             directory: directory, name: name, number: number, leader: leader, names: UInt32(names),
             isWalk: isWalk)
@@ -101,18 +108,48 @@ struct DirectoryDelegator: Sendable {
         switch change {
         case .setAttributes(let inode, _), .setExtendedAttribute(let inode, _, _, _),
             .removeExtendedAttribute(let inode, _):
-            if files.isOpen(inode) { return nil }
-            return metadata.grants.leases.home(of: inode) ?? metadata.names.home(of: inode)
+            return home(of: inode)
+        // The new parent follows, as the only missing directory.
+        case .rename(let parent, _, _, _, _, _, _, _): return parent
         default: return change.directory
         }
     }
+    private func home(of inode: InodeID) -> InodeID? {
+        metadata.grants.leases.home(of: inode) ?? metadata.names.home(of: inode)
+    }
+
+    /// Counts a lock, a truncation or an append, and acquires the file's directory if that is due.
+    func expectChange(of file: InodeID, endsLeases: Bool) {
+        guard delegations.isEnabled, !delegations.serves(file),
+            metadata.masters.ownKey?.isReadOnly != true, let directory = home(of: file)
+        else { return }
+        _ = acquire(directory, isUrgent: false, endsLeases: endsLeases)
+    }
+
+    /// The directory of a file that is about to get its second link.
+    private func source(of change: Change) -> InodeID? {
+        guard case .link(let file, _, _) = change,
+            let place = metadata.names.place(of: file),
+            metadata.names.lastLookup(in: place.parent, place.name)?.links == 1
+        else { return nil }
+        return place.parent
+    }
 
     private func acquire(for change: Change) -> Bool {
-        let missing = delegations.inspect { $0.missingDirectory(for: change) }
-        guard delegations.isEnabled, let directory = missing ?? directory(for: change),
-            !directory.isHistorical,
+        let source = source(of: change)
+        let missing = delegations.inspect { $0.missingDirectory(for: change, source: source) }
+        guard delegations.isEnabled, let directory = missing ?? directory(for: change) else {
+            return false
+        }
+        return acquire(directory, isUrgent: missing != nil, endsLeases: true)
+    }
+
+    private func acquire(_ directory: InodeID, isUrgent: Bool, endsLeases: Bool) -> Bool {
+        guard !directory.isHistorical, delegations.inspect({ $0.holds(directory) }) == false,
             let (wanted, names) = metadata.grants.policy.withLock({
-                $0.delegations(for: directory, isUrgent: missing != nil, now: BootClock.now())
+                $0.delegations(
+                    for: directory, isUrgent: isUrgent, endsLeases: endsLeases, now: BootClock.now()
+                )
             }), delegations.grantSession != nil
         else { return false }
         let granted = delegations.exclusively { session -> [InodeID] in
@@ -143,12 +180,18 @@ struct DirectoryDelegator: Sendable {
     {
         try FileReleaser(metadata: metadata, files: files).releaseFiles(
             in: first, Deadline(Self.timeout))
+        let used = Set(files.inodes)
+        // The masters may have a lock of a closed file, which the cache would lack.
+        guard !metadata.grants.locks.hasPendingUnlocks else { return [] }
         let reply = try metadata.reply(to: wish, in: session, Deadline(Self.timeout))
         guard case .granted(let grants, _) = reply else { return [] }
+        // A file that was opened from a lease may not be in the table yet.
+        let knowsOpens = metadata.opens.wait(through: metadata.opens.last, atMost: Self.timeout)
         var (served, unusable) = ([InodeID](), [FileLock]())
         for grant in grants {
             let directory = grant.attributes.inode
-            if (try? install(grant, isExtra: directory != first, session)) == true {
+            if knowsOpens, (try? install(grant, isExtra: directory != first, used, session)) == true
+            {
                 served.append(directory)
             } else {
                 unusable.append(.names(of: directory))
@@ -160,7 +203,10 @@ struct DirectoryDelegator: Sendable {
         return served
     }
 
-    private func install(_ grant: DirectoryGrant, isExtra: Bool, _ session: ClientSession)
+    /// `used` lists the files that were open before the request.
+    private func install(
+        _ grant: DirectoryGrant, isExtra: Bool, _ used: Set<InodeID>, _ session: ClientSession
+    )
         throws(FileError) -> Bool
     {
         var (grant, filter) = (grant, NameFilter?.none)
@@ -172,10 +218,35 @@ struct DirectoryDelegator: Sendable {
         } else {
             grant = try complete(grant, session, Deadline(Self.timeout))
         }
-        if grant.content.names.contains(where: { files.isOpen($0.entry.inode) }) { return false }
+        let open = grant.content.names.map(\.entry.inode).filter {
+            used.contains($0) || files.isOpen($0)
+        }
+        guard open.isEmpty else {
+            guard !isExtra, filter == nil else { return false }
+            return try adopt(Set(open).sorted(), in: grant.attributes, session)
+        }
         return delegations.update(in: session) { core, now in
             core.granted(
                 grant.attributes, grant.content, filter: filter, isExtra: isExtra, now: now)
+        }
+    }
+
+    /// Installs a directory in which this client has used files since before the grant (K66).
+    private func adopt(_ used: [InodeID], in directory: Attributes, _ session: ClientSession)
+        throws(FileError) -> Bool
+    {
+        let deadline = Deadline(Self.timeout)
+        return try files.whileIdle(used, in: session, deadline) { (open) throws(FileError) in
+            guard Set(delegations.lockCalls).isDisjoint(with: used) else { return false }
+            let locks = try metadata.ask(.locks(in: directory.inode), in: session, deadline)
+            guard locks.allSatisfy(\.isAdoptable) else { return false }
+            let unread = DirectoryContent(names: [], atEnd: false, nextCookie: 0, extended: [])
+            let grant = try complete(
+                DirectoryGrant(attributes: directory, content: unread), session, deadline)
+            return delegations.update(in: session) { core, now in
+                core.granted(directory, grant.content, now: now)
+                core.adopt(open, locks: locks)
+            }
         }
     }
 

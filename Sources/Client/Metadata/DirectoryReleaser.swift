@@ -88,8 +88,11 @@ struct DirectoryReleaser: Sendable {
     /// Registers a locally opened file with the leader (K13).
     func registerOpen(_ inode: InodeID, _ deadline: Deadline) throws(FileError) {
         while delegations.inspect({ $0.isOpen(inode) }) == true, let session = delegations.session {
-            let isOpen = try files.register(inode) { (forWriting) throws(FileError) in
-                _ = try metadata.ask(.open(inode, forWriting: forWriting), in: session, deadline)
+            let isOpen = try metadata.opens.during { () throws(FileError) in
+                try files.register(inode) { (forWriting) throws(FileError) in
+                    _ = try metadata.ask(
+                        .open(inode, forWriting: forWriting), in: session, deadline)
+                }
             }
             // Otherwise another thread is opening or closing the file.
             if isOpen { delegations.handOver(inode) } else { try deadline.pause(.milliseconds(1)) }

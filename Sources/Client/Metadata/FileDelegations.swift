@@ -87,10 +87,14 @@ final class FileDelegations: Sendable {
         guard !inodes.isEmpty else { return }
         state.update { state in
             state.recalled.formUnion(inodes)
-            state.demandEnd = BootClock.now() + Self.lifetime * 2
             state.isHurried = true
         }
+        noteDemand()
     }
+    /// Another client has needed a file that this one has written.
+    func noteDemand() { state.withLock { $0.demandEnd = BootClock.now() + Self.lifetime * 2 } }
+    /// Whether other clients are likely to need the next closed files too.
+    var isInDemand: Bool { state.withLock { BootClock.now() < $0.demandEnd } }
     /// Asks for the release of all closed files, because a lock passes to another client.
     func hurry() {
         if state.withLock({ !$0.held.isEmpty }) { state.update { $0.isHurried = true } }

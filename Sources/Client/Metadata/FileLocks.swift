@@ -58,16 +58,11 @@ package final class FileLocks: Sendable {
         var mayBeLate = wish.flavour == .flock
         while true {
             let change = Change.lock(wish, waits: waits)
-            var outcome = try delegations.make(change, deadline())
-            let isLocal = outcome != nil
-            if !isLocal {
-                let reply = try metadata.reply(to: change, in: session, deadline())
-                    .annotatedOutcome()
-                // The leader grants a queued request as soon as the holder unlocks.
-                if reply.notes.isQueued { continue }
-                outcome = reply.outcome
-            }
-            switch outcome {
+            let reply = try recalls.changeLocks(change, of: wish.inode, in: session, deadline())
+            // The leader grants a queued request as soon as the holder unlocks.
+            if reply.notes?.isQueued == true { continue }
+            let isLocal = reply.notes == nil
+            switch reply.outcome {
             case .opened(let attributes, let layout):
                 return isLocal ? nil : recalls.files.adopt(attributes, layout)
             case .held: break
@@ -95,6 +90,8 @@ package final class FileLocks: Sendable {
             handle: file, session: session, flavour: wish.flavour, owner: wish.owner)
         // A shared lock can replace an exclusive one, which lets other clients read the range.
         if !wish.isExclusive, isShared(wish) { try recalls.files.settle(file.inode, deadline()) }
+        DirectoryDelegator(metadata: metadata, files: recalls.files).expectChange(
+            of: file.inode, endsLeases: false)
         let isNew = try held.willAcquire(hold, deadline())
         do throws(FileError) {
             return held.didAcquire(hold, tag: try acquire(wish, waits: waits, session, deadline))

@@ -1,5 +1,6 @@
 // Ends the delegations of single files (K22): it commits their sizes, which releases them, and
-// unlocks those that had nothing to commit. It also returns grants whose replies were lost.
+// unlocks those that had nothing to commit. It also returns append rights (K7), and grants whose
+// replies were lost.
 
 import Base
 import ClientSessions
@@ -7,9 +8,6 @@ import Logging
 import Platform
 
 struct FileReleaser: Sendable {
-    /// How long a directory's acquisition waits for this client's new files to be closed.
-    private static let closeTime = Interval.milliseconds(10)
-
     let metadata: MetadataClient
     let files: any OpenFiles
     private var held: FileDelegations { metadata.grants.fileDelegations }
@@ -33,14 +31,34 @@ struct FileReleaser: Sendable {
 
     /// Releases the files that would prevent the delegation of a directory.
     func releaseFiles(in directory: InodeID, _ deadline: Deadline) throws(FileError) {
-        let end = BootClock.now() + Self.closeTime
         let inodes = held.inodes
-        for inode in inodes where metadata.names.parent(of: inode) == directory {
-            files.awaitLastWriter(of: inode, until: end)
-        }
-        try release(inodes.filter(isClosed), deadline)
+        try release(
+            inodes.filter { isClosed($0) || metadata.names.parent(of: $0) == directory }, deadline)
         // A closed file counts as open until write-back has found it clean.
         files.dropClosed(files.written, isUrgent: true)
+        let rights = metadata.grants.locks.leavingRights(isOpen: files.isOpen)
+        releaseAppendRights(rights.filter { metadata.names.parent(of: $0) == directory }, deadline)
+    }
+
+    /// Releases the append rights that no local append uses, after the writes under them.
+    func releaseAppendRights(_ inodes: [InodeID], _ deadline: Deadline) {
+        let locks = metadata.grants.locks
+        let begun = inodes.prefix(Limits.unlocks).compactMap { inode in
+            locks.beginRelease(ofRight: inode).map { (inode: inode, session: $0) }
+        }
+        let living = begun.filter { !$0.session.isDead }
+        do throws(FileError) {
+            for right in living { try files.settle(right.inode, deadline) }
+            if let session = living.last?.session {
+                held.hurry()
+                let ranges = living.map { FileLock(inode: $0.inode, flavour: .append, owner: 0) }
+                try metadata.change(.unlock(ranges), in: session, deadline)
+            }
+            for right in begun { locks.didRelease(ofRight: right.inode, right.session) }
+        } catch {
+            // The writes are not settled yet, or no master replies. The polling thread retries.
+            for right in begun { locks.appendUncertain(right.inode, right.session) }
+        }
     }
 
     /// `unknown` lists recalled inodes whose grant reply may have been lost.

@@ -62,6 +62,9 @@ package final class Grants: Sendable {
         delegations.inspect(body) ?? false
     }
 
+    /// The leadership that this client follows, or 0 before its first poll.
+    package var leader: UInt64 { leases.leader }
+
     // MARK: Delegated directories
 
     /// Whether the caches of an inode need no confirmation by the leader (K2). The inode is
@@ -73,6 +76,19 @@ package final class Grants: Sendable {
     package func mayHaveJournaled(_ inode: InodeID) -> Bool { delegations.knows(inode) }
     /// Whether a delegation keeps a file that has neither a name nor a handle.
     package func isUnusedOrphan(_ inode: InodeID) -> Bool { inspect { $0.isUnusedOrphan(inode) } }
+
+    /// A file that was open before its delegation has left the table (K66).
+    package func closeAdopted(_ file: InodeID, isRetained: Bool) {
+        _ = delegations.closeFile(file, isAdopted: true, isRetained: isRetained)
+    }
+
+    /// Whether names have recently moved from a file's delegated directory to a shared one (K64).
+    package func isExporting(_ file: InodeID) -> Bool {
+        guard let home = delegations.home(of: file) else { return false }
+        return inspect { $0.isExporting(home, now: BootClock.now()) }
+    }
+    /// Sends the journal without the usual pause.
+    package func hurryJournal() { _ = delegations.hurry() }
 
     /// The directory whose delegation covers an inode.
     package func delegatedDirectory(of inode: InodeID) -> InodeID? { delegations.home(of: inode) }
@@ -132,23 +148,32 @@ package final class Grants: Sendable {
         throws(FileError) -> UInt64?
     {
         guard delegations.serves(inode) else { return nil }
-        let lock: FileLock
         switch end {
         case .plain(let isLonger):
             if holds(.openEnd(isLonger: isLonger), on: inode) { return delegations.hurry() }
-            lock = .end(of: inode, isLonger: isLonger)
-        case .dated(let size):
+        case .dated:
             guard delegations.session?.isUpgraded == true,
                 !holds(.openEnd(isLonger: false), on: inode)
             else { return nil }
-            lock = .end(of: inode, datedAt: size)
         }
+        return try open(end, of: inode, deadline) ? delegations.hurry() : nil
+    }
+    /// Journals an open end. Returns false if the file gets none.
+    func open(_ end: RecoverableEnd, of inode: InodeID, _ deadline: Deadline) throws(FileError)
+        -> Bool
+    {
+        let lock: FileLock =
+            switch end {
+            case .plain(let isLonger): .end(of: inode, isLonger: isLonger)
+            case .dated(let size): .end(of: inode, datedAt: size)
+            }
         do throws(FileError) {
-            guard case .opened? = try changeLocally(.lock(lock), deadline) else { return nil }
-            return delegations.hurry()
+            return if case .opened? = try changeLocally(.lock(lock), deadline) { true } else {
+                false
+            }
         } catch {
             guard error == .noLocks else { throw error }
-            return nil
+            return false
         }
     }
 

@@ -164,6 +164,8 @@ final class HeldLocks: Sendable {
 
     // MARK: Pending unlocks
 
+    var hasPendingUnlocks: Bool { state.withLock { !$0.pendingUnlocks.isEmpty } }
+
     func queueUnlock(_ hold: Hold) {
         state.update { $0.pendingUnlocks.append(PendingUnlock(hold: hold)) }
     }

@@ -23,7 +23,9 @@ final class LeaseCache: Sendable {
     }
     private let masters: MasterSession
     private let state = Monitor(State(), rank: .table)
-    private let pendingOpens = PendingOpens()
+    /// The notifications of opens that have no reply yet, and the files of those that have failed.
+    private let pendingOpens = PendingCalls()
+    private let failedOpens = Locked<[InodeID]>([])
 
     init(masters: MasterSession) { self.masters = masters }
 
@@ -43,6 +45,7 @@ final class LeaseCache: Sendable {
         about inode: InodeID, _ body: (FileTree) throws(FileError) -> Value
     ) throws(FileError) -> Value? { try ask { $0.ask(about: inode, now: $1, body) } }
     func home(of inode: InodeID) -> InodeID? { state.withLock { $0.copies.home(of: inode) } }
+    var hasRoom: Bool { state.withLock { $0.copies.hasRoom } }
 
     // MARK: Open files
 
@@ -78,10 +81,10 @@ final class LeaseCache: Sendable {
             for (inode, count) in exchange(&state.unsentOpens, with: [:]).sorted(by: <) {
                 for _ in 0..<count {
                     let number = pendingOpens.begin()
-                    masters.post(.open(inode), in: session, isUrgent: true) { [pendingOpens] in
-                        let outcome = try? $0?.annotatedOutcome().outcome
-                        let isConfirmed = if case .opened? = outcome { true } else { false }
-                        pendingOpens.end(number, inode, isConfirmed: isConfirmed)
+                    masters.post(.open(inode), in: session, isUrgent: true) { [self] reply in
+                        defer { pendingOpens.end(number) }
+                        if case .opened? = try? reply?.annotatedOutcome().outcome { return }
+                        failedOpens.withLock { $0.append(inode) }
                     }
                 }
             }
@@ -91,12 +94,14 @@ final class LeaseCache: Sendable {
     /// expire.
     private func awaitOpens(_ session: ClientSession) -> Bool {
         sendOpens()
-        let lost = pendingOpens.drain()
-        for inode in lost ?? [] {
+        guard pendingOpens.wait(through: pendingOpens.last, atMost: Limits.requestTimeout) else {
+            return false
+        }
+        for inode in failedOpens.withLock({ exchange(&$0, with: []) }) {
             _ = try? masters.ask(
                 .open(inode, forWriting: false), in: session, Deadline(Limits.requestTimeout))
         }
-        return lost != nil
+        return true
     }
 
     // MARK: Acquiring and returning
@@ -105,18 +110,28 @@ final class LeaseCache: Sendable {
     var leader: UInt64 { state.withLock { $0.copies.leader } }
 
     /// Starts a request, unless the lease is held or requested already. `endRequest` must follow.
-    func beginRequest(for directory: InodeID, in session: ClientSession)
+    func beginRequest(for directory: InodeID, hasEntries: Bool, in session: ClientSession)
         -> (number: UInt64, leader: UInt64)?
     {
         state.withLock { state in
             guard state.session === session else { return nil }
-            return state.copies.beginRequest(for: directory).map { ($0, state.copies.leader) }
+            return state.copies.beginRequest(for: directory, hasEntries: hasEntries).map {
+                ($0, state.copies.leader)
+            }
         }
     }
     func endRequest(_ number: UInt64, _ grants: [DirectoryGrant], in session: ClientSession) {
         returnLeases(session) { state, now in
             state.copies.endRequest(number, grants.map { ($0.attributes, $0.content) }, now: now)
         }
+    }
+
+    /// Runs changes on the thread that polls for recalls. A lease that this client got meanwhile
+    /// would delay them until it expires, because no poll could bring its recall.
+    func pausing(_ body: () -> Void) {
+        state.withLock { $0.copies.isPaused = true }
+        body()
+        state.withLock { $0.copies.isPaused = false }
     }
 
     /// Records that the kernel caches formerly delegated directories until `end`. Returns the

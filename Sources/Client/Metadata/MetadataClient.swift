@@ -7,13 +7,16 @@ package import Base
 import ClientPure
 package import ClientSessions
 import Platform
+import Synchronization
 package import Wire
 
 /// The journal entries that a call waits for.
 package enum JournalScope {
     case all
-    /// The entry that has created a file.
+    /// The entry that has created an inode.
     case creation(of: InodeID)
+    /// The entry that the masters need before any data of a file is sent.
+    case firstChunk(of: InodeID)
     /// The entries that affect an inode, and all entries up to a position.
     case changes(of: InodeID, andThrough: UInt64)
     /// All entries, but only if their session has ended. Their loss is then reported first.
@@ -25,7 +28,8 @@ package struct JournalPosition {
     package let made: UInt64
     /// The entries up to this one are committed or lost.
     package let confirmed: UInt64
-    let lost: UInt64
+    /// The last entry that was lost with its session.
+    package let lost: UInt64
 }
 
 package final class MetadataClient: Sendable {
@@ -33,6 +37,9 @@ package final class MetadataClient: Sendable {
     package let grants: Grants
     package let names: NameHints
     let changedDirectories = ChangedDirectories()
+    /// The calls that may get an open from the leader, until their file is in the table (K13).
+    package let opens = PendingCalls()
+    private let changes = Atomic<UInt64>(0)
     private var delegations: DelegationCache { grants.delegations }
     private let callerNeedsCommit: (@Sendable () -> Bool)?
 
@@ -90,12 +97,16 @@ package final class MetadataClient: Sendable {
             switch scope {
             case .all, .endedSession: core.made
             case .creation(let inode): core.birth(of: inode)
+            case .firstChunk(let file): core.prepareData(of: file, now: BootClock.now())
             case .changes(let inode, let position): max(position, core.lastChange(of: inode))
             }
         }
     }
 
     // MARK: Requests
+
+    /// The number of changes that this client has finished at the masters, apart from journals.
+    package var changeCount: UInt64 { changes.load(ordering: .acquiring) }
 
     /// Sends a query in `session`, or in the live session if there is one.
     package func ask<Reply>(
@@ -106,7 +117,10 @@ package final class MetadataClient: Sendable {
         let subjects = hasJournal ? query.message.subjects : []
         if !subjects.isEmpty {
             try delegations.confirm(deadline) { core in
-                subjects.map { core.lastChange(of: $0) }.max() ?? 0
+                let last = subjects.map { core.lastChange(of: $0) }.max() ?? 0
+                // The journal may be waiting for the data that needs these permits (K63).
+                guard case .session(.permits) = query.message else { return last }
+                return min(last, core.sendable)
             }
         }
         return try masters.ask(query, in: session, deadline)
@@ -124,14 +138,21 @@ package final class MetadataClient: Sendable {
         throws(FileError) -> MetadataReply
     {
         var parent: Attributes?
-        defer { changedDirectories.record(change, parent: parent) }
+        defer {
+            changedDirectories.record(change, parent: parent)
+            changes.add(1, ordering: .releasing)
+        }
         let reply = try masters.send(change, in: session, deadline) { () throws(FileError) in
             if change.followsJournal { try commitJournal(.all, deadline) }
             for directory in grants.leases.returnLeases(touchedBy: change) {
                 grants.policy.withLock { $0.noteChange(in: directory, now: BootClock.now()) }
             }
         }
-        if case .annotated(_, let notes) = reply { parent = notes.parent }
+        if case .annotated(_, let notes) = reply, let directory = notes.parent,
+            !delegations.serves(directory.inode)
+        {
+            parent = directory
+        }
         if grants.writeLeases.isUsed, let outcome = try? reply.annotatedOutcome().outcome {
             grants.quotas.note(change, outcome)
         }

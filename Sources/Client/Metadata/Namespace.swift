@@ -48,6 +48,8 @@ package final class Namespace: Sendable {
     let delegator: DirectoryDelegator
     let snapshots: SnapshotCache
     private let snapshotDirectories: SnapshotDirectories
+    /// The small files that lookups have just found at the leader. They may be outdated.
+    private let lookedUp = Locked(RecentTable<InodeID, FileVersion>(generation: 128))
     var grants: Grants { metadata.grants }
     var delegations: DelegationCache { metadata.grants.delegations }
     private var leases: LeaseCache { metadata.grants.leases }
@@ -106,9 +108,11 @@ package final class Namespace: Sendable {
             if delegator.load(name, into: parent), let found = try findCached(name, in: parent) {
                 return found
             }
+            let epoch = grants.epoch
             switch try delegator.lease(parent, for: .lookup(name), deadline) {
             case .granted: if let found = try findCached(name, in: parent) { return found }
-            case .answered(let reply): if let found = try accept(reply, deadline) { return found }
+            case .answered(let reply):
+                if let found = try accept(reply, epoch, deadline) { return found }
             case .refused: break
             }
             return try findAtLeader(name, in: parent, deadline)
@@ -118,10 +122,16 @@ package final class Namespace: Sendable {
     /// The name and its attributes may come from different delegations or leases.
     private func findCached(_ name: [UInt8], in parent: InodeID) throws(FileError) -> Found? {
         guard delegations.inspect({ $0.lacks(name, in: parent) }) != true else { return nil }
-        let child = try cached(parent) { (tree) throws(FileError) in
+        func read(_ tree: FileTree) throws(FileError) -> InodeID {
             try tree.lookup(parent, name).inode
         }
-        guard let child else { return nil }
+        var found = try delegations.ask(about: parent, read)
+        if found == nil {
+            found = try leases.ask { copies, now in
+                copies.lacks(name, in: parent) ? nil : copies.ask(about: parent, now: now, read)
+            }
+        }
+        guard let child = found else { return nil }
         return try cachedAttributes(of: child)
     }
 
@@ -129,18 +139,25 @@ package final class Namespace: Sendable {
         throws(FileError) -> Found
     {
         while true {
+            let epoch = grants.epoch
             let reply = try metadata.ask(.lookup(parent, name), deadline)
-            if let found = try accept(reply, deadline) { return found }
+            if let found = try accept(reply, epoch, deadline) { return found }
         }
     }
 
     /// Returns nil if the reply lacks journal entries, which are committed on return.
-    private func accept(_ reply: LookupReply, _ deadline: Deadline) throws(FileError) -> Found? {
+    private func accept(_ reply: LookupReply, _ epoch: Int, _ deadline: Deadline) throws(FileError)
+        -> Found?
+    {
         switch reply {
         case .delegated(let directory):
             grants.policy.withLock { $0.noteRecall(of: directory.inode, now: BootClock.now()) }
             return Found(attributes: directory, source: .foreignDelegation)
-        case .entry(let reported):
+        case .entry(let reported, let layout):
+            if let layout, let session = metadata.masters.liveSession {
+                let version = FileVersion(reported, layout, session, epoch: epoch)
+                lookedUp.withLock { $0.set(reported.inode, to: version) }
+            }
             metadata.changedDirectories.update(reported)
             if let amended = delegations.amended([reported])[0] {
                 return Found(attributes: amended, source: amended == reported ? .cell : .delegation)
@@ -296,6 +313,11 @@ package final class Namespace: Sendable {
             : leases.home(of: inode) ?? delegations.home(of: inode)
     }
 
+    /// The number of entries in a leased or delegated directory.
+    package func cachedSize(of directory: InodeID) -> Int? {
+        (try? cachedAttributes(of: directory)).map { Int($0.attributes.size) }
+    }
+
     /// All entries of a cached directory.
     package func cachedEntries(of directory: InodeID) -> [DirectoryEntry]? {
         if directory.isHistorical {
@@ -328,6 +350,14 @@ package final class Namespace: Sendable {
             (try? leases.ask { $0.place(of: inode, now: $1) })
             ?? (try? delegations.ask { $0.place(of: inode, now: $1) })
         return place.map { FileVersion($0, $1, session, epoch: epoch) }
+    }
+
+    /// A small file whose open needs a query, as the leader described it for the last lookup.
+    package func lookedUpFile(_ inode: InodeID) -> FileVersion? {
+        guard let version = lookedUp.withLock({ $0[inode] }), !version.session.isDead,
+            cachedDirectory(of: inode) == nil
+        else { return nil }
+        return version
     }
 
     /// The attributes that a shared directory had after a change of this client, if that was less

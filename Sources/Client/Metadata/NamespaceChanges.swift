@@ -57,17 +57,23 @@ extension Namespace {
         if let (attributes, layout) = try delegations.ask({ $0.openFile(inode, now: $1) }) {
             return use(FileVersion(attributes, layout, session, epoch: epoch), .delegation)
         }
-        if !forWriting, let (session, attributes, layout) = grants.leases.open(inode) {
+        let leased = try metadata.opens.during { () throws(FileError) -> Handle? in
+            guard !forWriting, let (session, attributes, layout) = grants.leases.open(inode) else {
+                return nil
+            }
             let version = FileVersion(attributes, layout, session, epoch: epoch)
             return use(version, .leader(lacksCapability: false))
         }
+        if let leased { return leased }
         let handle = try session.unlessEnded { () throws(FileError) in
             try delegations.remotely(deadline) { () throws(FileError) -> Handle? in
                 if delegations.serves(inode) { return nil }
-                let reply = try metadata.ask(
-                    .open(inode, forWriting: forWriting), in: session, deadline)
-                let version = FileVersion(reply.attributes, reply.layout, session, epoch: epoch)
-                return use(version, .leader(lacksCapability: reply.lacksCapability))
+                return try metadata.opens.during { () throws(FileError) in
+                    let reply = try metadata.ask(
+                        .open(inode, forWriting: forWriting), in: session, deadline)
+                    let version = FileVersion(reply.attributes, reply.layout, session, epoch: epoch)
+                    return use(version, .leader(lacksCapability: reply.lacksCapability))
+                }
             }
         }
         // The file is delegated to this client, but the session awaits its renewal.
@@ -104,7 +110,7 @@ extension Namespace {
     /// A new file is delegated to its writer until its size is committed (K22).
     private func createAtMasters(
         _ creation: Creation, forWriting: Bool, in session: ClientSession, _ deadline: Deadline
-    ) throws(FileError) -> Outcome {
+    ) throws(FileError) -> Reply {
         let held = grants.fileDelegations
         let wantsDelegation =
             forWriting && delegations.grantSession === session && !grants.writeLeases.isPaused
@@ -118,7 +124,7 @@ extension Namespace {
             // A barrier that has begun meanwhile waits for the end of this file.
             if grants.writeLeases.isPaused { held.recall([file.inode]) }
         }
-        return outcome
+        return (outcome, notes)
     }
 
     /// Ends an open that a delegation counts. Returns whether that has deleted the file.
@@ -134,6 +140,11 @@ extension Namespace {
 
     // MARK: Changes
 
+    /// Precedes an open that empties a file or appends to it. It may acquire the file's directory.
+    package func expectChange(of file: InodeID) {
+        delegator.expectChange(of: file, endsLeases: true)
+    }
+
     package func change(_ change: Change, _ deadline: Deadline) throws(FileError) -> Outcome {
         try self.change(change, deadline) { () throws(FileError) in
             try changeAtMasters(change, deadline)
@@ -142,64 +153,106 @@ extension Namespace {
         }
     }
 
-    /// Makes a link or a rename, after the content that must precede it is settled. `checkLoss`
+    /// Makes a link or a rename of `file`, after the content that must precede it. `checkLoss`
     /// refuses the change if that content is lost.
     package func giveName(
-        by change: Change, _ deadline: Deadline, checkLoss: () throws(FileError) -> Void
-    )
-        throws(FileError) -> Outcome
-    {
+        to file: InodeID?, by change: Change, _ deadline: Deadline,
+        checkLoss: () throws(FileError) -> Void
+    ) throws(FileError) -> Outcome {
         let moving = delegations.move(for: change)
         defer { delegations.moved(moving) }
         for inode in moving {
-            if files.use(of: inode)?.isBusy == true { try files.settle(inode, deadline) }
+            let use = files.use(of: inode)
+            if use?.precedesJournal == true,
+                delegations.inspect({ $0.keepsDelegated(change) }) == true
+            {
+                continue
+            }
+            if use?.isBusy == true { try files.settle(inode, deadline) }
             try delegations.closeEnd(of: inode, deadline)
         }
+        // The leader does not know of closed files, so they must not stay in the table (K11).
+        files.dropClosed(moving, isUrgent: false)
         try checkLoss()
         return try self.change(change, deadline) { () throws(FileError) in
+            // Other clients may see the file without a recall, so they need its size.
+            if let file, files.use(of: file)?.precedesJournal == true {
+                try files.settle(file, deadline)
+            }
             try delegations.awaitKernel(before: change, deadline)
             // The session may have ended meanwhile, and lost its journal.
             try metadata.commitJournal(.all, deadline)
             try checkLoss()
-            return try metadata.change(change, deadline)
+            return try metadata.reply(to: change, in: nil, deadline).annotatedOutcome()
         } use: { outcome, _ in
             outcome
         }
     }
 
+    private typealias Reply = (outcome: Outcome, notes: ReplyNotes)
+
     /// Makes a change locally, or else calls `ask`. `use` receives the outcome and whether it is
     /// local.
     private func change<Value>(
-        _ change: Change, _ deadline: Deadline, ask: () throws(FileError) -> Outcome,
+        _ change: Change, _ deadline: Deadline, ask: () throws(FileError) -> Reply,
         use: (Outcome, Bool) throws(FileError) -> Value
     ) throws(FileError) -> Value {
         if let outcome = try delegator.make(change, deadline) { return try use(outcome, true) }
         return try delegations.remotely(deadline) { () throws(FileError) in
+            if let outcome = try mirror(change, ask) { return try use(outcome, false) }
             if let outcome = try delegations.make(change, deadline) {
                 return try use(outcome, true)
             }
-            // An open file must survive the loss of its last name (K13).
-            for inode in delegations.inspect({ $0.openFiles(touchedBy: change) }) ?? [] {
-                try DirectoryReleaser(metadata: metadata, files: files).registerOpen(
-                    inode, deadline)
+            return try metadata.opens.during { () throws(FileError) in
+                // An open file must survive the loss of its last name (K13).
+                for inode in delegations.inspect({ $0.openFiles(touchedBy: change) }) ?? [] {
+                    try DirectoryReleaser(metadata: metadata, files: files).registerOpen(
+                        inode, deadline)
+                }
+                return try use(ask().outcome, false)
             }
-            return try use(ask(), false)
         }
     }
 
-    /// A mkdir also requests the delegation of the new directory.
-    private func changeAtMasters(_ change: Change, _ deadline: Deadline) throws(FileError)
-        -> Outcome
+    /// Makes a change at the masters, and keeps the delegation of its directory (K64). Returns nil
+    /// without a request if the change does not allow that.
+    private func mirror(_ change: Change, _ ask: () throws(FileError) -> Reply) throws(FileError)
+        -> Outcome?
     {
-        guard let (held, session) = delegations.beginMakeDirectory(change) else {
-            return try metadata.change(change, deadline)
+        guard let session = delegations.session, session.isUpgraded,
+            let place = change.places.first, delegations.serves(place.parent)
+        else { return nil }
+        let named = delegations.inspect { $0.child(place.parent, place.name) }
+        let closed = named.flatMap { files.isOpen($0) ? nil : $0 }
+        let begun = delegations.withCore(in: session) {
+            $0.beginMirroring(change, closed: closed, now: BootClock.now())
         }
-        var outcome: Outcome?
-        defer { delegations.endMakeDirectory(outcome, session) }
-        outcome = try session.unlessEnded { () throws(FileError) in
-            try metadata.change(held, in: session, deadline)
+        guard case let home?? = begun else { return nil }
+        let result = Result(catching: ask)
+        let outcome: Outcome? =
+            switch result {
+            case .success(let reply): reply.outcome
+            case .failure(.interrupted), .failure(.timedOut), .failure(.io): nil
+            case .failure(let error): .failed(error)
+            }
+        let directory = try? result.get().notes.parent
+        delegations.update(in: session) { core, _ in
+            core.endMirroring(change, in: home, outcome, directory: directory)
         }
-        if let outcome { return outcome }
-        return try metadata.change(change, deadline)
+        return try result.get().outcome
+    }
+
+    /// A mkdir also requests the delegation of the new directory.
+    private func changeAtMasters(_ change: Change, _ deadline: Deadline) throws(FileError) -> Reply
+    {
+        if let (held, session) = delegations.beginMakeDirectory(change) {
+            var reply: Reply?
+            defer { delegations.endMakeDirectory(reply?.outcome, session) }
+            reply = try session.unlessEnded { () throws(FileError) in
+                try metadata.reply(to: held, in: session, deadline).annotatedOutcome()
+            }
+            if let reply { return reply }
+        }
+        return try metadata.reply(to: change, in: nil, deadline).annotatedOutcome()
     }
 }

@@ -13,6 +13,8 @@ package struct FileUse {
     package let hasWriter: Bool
     /// A write is in progress or not yet settled.
     let isBusy: Bool
+    /// The journal already waits for all those writes (K63).
+    let precedesJournal: Bool
     /// The time of the oldest unsettled write.
     let oldestWrite: Instant?
     /// The leader counts an open of the file.
@@ -24,10 +26,12 @@ package struct FileUse {
     let kept: VolumeUsage
 
     package init(
-        inode: InodeID, volume: VolumeID, hasWriter: Bool, isBusy: Bool, oldestWrite: Instant?,
-        isRegistered: Bool, owners: FileOwners, growth: UInt64, kept: VolumeUsage
+        inode: InodeID, volume: VolumeID, hasWriter: Bool, isBusy: Bool, precedesJournal: Bool,
+        oldestWrite: Instant?, isRegistered: Bool, owners: FileOwners, growth: UInt64,
+        kept: VolumeUsage
     ) {
         (self.owners, self.growth, self.kept) = (owners, growth, kept)
+        self.precedesJournal = precedesJournal
         (self.inode, self.volume, self.hasWriter) = (inode, volume, hasWriter)
         (self.isBusy, self.oldestWrite, self.isRegistered) = (isBusy, oldestWrite, isRegistered)
     }
@@ -41,7 +45,6 @@ package protocol OpenFiles: Sendable {
     var written: [InodeID] { get }
     func isOpen(_ inode: InodeID) -> Bool
     func use(of inode: InodeID) -> FileUse?
-    func awaitLastWriter(of inode: InodeID, until end: Instant)
 
     /// Stores the writes on all replicas, and commits the size and the mtime.
     func settle(_ inode: InodeID, _ deadline: Deadline) throws(FileError)
@@ -59,6 +62,13 @@ package protocol OpenFiles: Sendable {
     /// file is not open.
     func register(_ inode: InodeID, by open: (_ forWriting: Bool) throws(FileError) -> Void)
         throws(FileError) -> Bool
+    /// Runs `adopt` while the open ones among the files are settled, current and not written. It
+    /// receives them, and returns whether a delegation now keeps them (K66). Returns
+    /// false without that call if a file is busy.
+    func whileIdle(
+        _ inodes: [InodeID], in session: ClientSession, _ deadline: Deadline,
+        adopt: ([InodeID]) throws(FileError) -> Bool
+    ) throws(FileError) -> Bool
     /// Applies the state that came with a lock. Returns the tag of the cached content.
     func adopt(_ attributes: Attributes, _ layout: Layout) -> CacheTag?
     /// A client that could write has fallen silent.

@@ -3,6 +3,7 @@
 
 package import Base
 package import ClientSessions
+import FileTree
 import Logging
 import Platform
 import Wire
@@ -86,7 +87,14 @@ package final class Recalls: Sendable {
         if grants.fileDelegations.contains(inode) { try fileReleaser.release([inode], deadline) }
     }
     /// A writer has closed a shared file. After a recent recall, another client will need it too.
-    package func didCloseWriter(of inode: InodeID) { grants.fileDelegations.didClose(inode) }
+    package func didCloseWriter(of inode: InodeID) {
+        grants.fileDelegations.didClose(inode)
+        guard held.hasRight(inode), grants.fileDelegations.isInDemand,
+            files.use(of: inode)?.hasWriter != true
+        else { return }
+        held.recall([inode])
+        releaseAppendRight(inode, ifStalled: briefDeadline)
+    }
 
     /// Releases locks on one file, after the writes under them.
     func unlock(_ ranges: [FileLock], _ session: ClientSession, _ deadline: Deadline)
@@ -94,10 +102,27 @@ package final class Recalls: Sendable {
     {
         guard !session.isDead else { return }
         // A delegated file is settled when its directory is returned.
-        if try grants.delegations.make(.unlock(ranges), deadline) != nil { return }
-        try files.settle(ranges[0].inode, deadline)
-        grants.fileDelegations.hurry()
-        try metadata.change(.unlock(ranges), in: session, deadline)
+        _ = try changeLocks(.unlock(ranges), of: ranges[0].inode, in: session, deadline) {
+            () throws(FileError) in
+            try files.settle(ranges[0].inode, deadline)
+            grants.fileDelegations.hurry()
+        }
+    }
+
+    /// Locks or unlocks a file, in the journal if it is delegated. Otherwise `prepare` precedes the
+    /// request, and the reply has notes.
+    func changeLocks(
+        _ change: Change, of file: InodeID, in session: ClientSession, _ deadline: Deadline,
+        prepare: () throws(FileError) -> Void = { () throws(FileError) in }
+    ) throws(FileError) -> (outcome: Outcome, notes: ReplyNotes?) {
+        if let outcome = try grants.delegations.make(change, deadline) { return (outcome, nil) }
+        return try grants.delegations.locking(file, waits: change.isForJournals, deadline) {
+            () throws(FileError) in
+            if let outcome = try grants.delegations.make(change, deadline) { return (outcome, nil) }
+            try prepare()
+            let reply = try metadata.reply(to: change, in: session, deadline).annotatedOutcome()
+            return (reply.outcome, reply.notes)
+        }
     }
 
     /// Leaves the release of a lock to the polling thread.
@@ -139,14 +164,17 @@ package final class Recalls: Sendable {
                     grants.leases.applyRecalls(leader, leases, asked: asked, session)
                 }
                 recallExclusive(inodes)
-            case .writes(let inodes): flush(inodes, session)
+            case .writes(let inodes): grants.leases.pausing { flush(inodes, session) }
             case .volumes(let recalls): volumes.add(recalls)
             case .lostWriter: files.noteLostWriter()
             case nil: held.pauseBeforeRetry()
             }
             let leaving = held.leavingRights(isOpen: files.isOpen)
+            guard !leaving.isEmpty else { continue }
             let brief = briefDeadline
-            for inode in leaving { releaseAppendRight(inode, ifStalled: brief) }
+            grants.leases.pausing {
+                for inode in leaving { releaseAppendRight(inode, ifStalled: brief) }
+            }
         }
     }
 
@@ -157,6 +185,7 @@ package final class Recalls: Sendable {
             inodes.filter(grants.fileDelegations.contains)
                 + grants.delegations.unknown(inodes.filter { !held.hasRight($0) }))
         held.recall(inodes)
+        if inodes.contains(where: held.hasRight) { grants.fileDelegations.noteDemand() }
     }
 
     private func retryUnlocks() {
@@ -188,6 +217,7 @@ package final class Recalls: Sendable {
     /// its request for each file that is not confirmed.
     private func flush(_ inodes: [InodeID], _ session: ClientSession) {
         let deadline = nextDeadline
+        grants.fileDelegations.noteDemand()
         files.writeMappedPages(of: inodes)
         let brief = briefDeadline
         let flushed = inodes.filter {
@@ -198,16 +228,7 @@ package final class Recalls: Sendable {
         try? metadata.ask(.notice(.flushed(flushed)), in: session, Deadline(Limits.requestTimeout))
     }
 
-    /// Releases an append right once no local append uses it.
     private func releaseAppendRight(_ inode: InodeID, ifStalled brief: Deadline) {
-        guard let session = held.beginRelease(ofRight: inode) else { return }
-        let range = FileLock(inode: inode, flavour: .append, owner: 0)
-        do throws(FileError) {
-            try unlock([range], session, isStalled(inode) ? brief : nextDeadline)
-            held.didRelease(ofRight: inode, session)
-        } catch {
-            // The writes are not settled yet, or no master replies. The next round retries.
-            held.appendUncertain(inode, session)
-        }
+        fileReleaser.releaseAppendRights([inode], isStalled(inode) ? brief : nextDeadline)
     }
 }

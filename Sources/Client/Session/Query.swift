@@ -18,13 +18,15 @@ package struct Query<Reply>: Sendable {
 
 /// The result of a lookup at the leader.
 package enum LookupReply {
-    case entry(Attributes)
+    /// A small file comes with its layout.
+    case entry(Attributes, Layout?)
     /// A directory that is delegated to another client. Only its inode and its kind are current.
     case delegated(Attributes)
 
     fileprivate init?(_ reply: MetadataReply) {
         switch reply {
-        case .outcome(.entry(let found)): self = .entry(found)
+        case .outcome(.entry(let found)): self = .entry(found, nil)
+        case .outcome(.opened(let file, let layout)): self = .entry(file, layout)
         case .delegated(let directory): self = .delegated(directory)
         default: return nil
         }
@@ -136,6 +138,9 @@ extension Query {
                 .some(nil)
             }
         }
+    }
+    package static func locks(in directory: InodeID) -> Self where Reply == [FileLock] {
+        Self(.read(.locks(in: directory))) { if case .locks(let it) = $0 { it } else { nil } }
     }
     /// Whether it has become the owner's turn to request the lock.
     package static func awaitLock(_ wish: FileLock, atMost interval: Interval) -> Self

@@ -32,6 +32,8 @@ package enum RecoveryRecord: Equatable {
     case sized(InodeID, truncation: UInt32)
     /// The name of a directory, for the paths in messages.
     case directory(InodeID, NamePlace)
+    /// A hard link of this process is not committed, or is lost.
+    case linker(UInt64)
 
     /// Names and paths are cut to this length. They serve only in messages.
     private static let nameLength = 96
@@ -87,6 +89,7 @@ extension RecoveryRecord {
             writer.put(tag: 9, inode)
             writer.writeBytes(path.utf8.suffix(Self.nameLength))
         case .removalsResumed: writer.write(15 as UInt8)
+        case .linker(let process): writer.put(tag: 16, process)
         case .lostIn(let inode): writer.put(tag: 10, inode)
         case .retained(let inode):
             writer.write(11 as UInt8)
@@ -129,6 +132,7 @@ extension RecoveryRecord {
         case 13: self = try .directory(reader.get(), Self.readPlace(&reader))
         case 14: self = try .sized(reader.get(), truncation: reader.get())
         case 15: self = .removalsResumed
+        case 16: self = .linker(try reader.get())
         case let tag: throw .invalid(field: "recovery record", value: UInt64(tag))
         }
     }

@@ -384,7 +384,7 @@ extension FileSystem {
         return try zip(places, replies).map { place, reply -> Attributes? in
             if case .failure(.notFound) = reply { return nil }
             // The attributes of a directory that is delegated to another client need its recall.
-            guard case .entry(let found) = try reply.get() else {
+            guard case .entry(let found, _) = try reply.get() else {
                 return try find(place.name, in: place.parent)
             }
             return found.inode.isSnapshotList ? nil : found

@@ -60,6 +60,65 @@ extension DelegatedTree {
         #expect(told == [inner.inode])
     }
 
+    @Test("Entries wait for the data that they depend on, and its loss ends the session (K63)")
+    func dependencies() throws {
+        var core = DelegatedTree.started(directory)
+        let files = try [[1], [2]].map { try core.create(.file, $0, in: directory).inode }
+        for (file, name) in zip(files, [[3], [4]] as [[UInt8]]) {
+            let isBegun = core.beginDependency(on: file)
+            #expect(isBegun)
+            _ = try core.create(.file, name, in: directory)
+        }
+        core.tell()
+        var next = core.nextRequest()
+        #expect(core.told == 2 && next == nil && Set(core.unconfirmed).isSuperset(of: files))
+        core.endDependency(on: files[1], isStored: false)
+        next = core.nextRequest()
+        #expect(next == nil)
+        core.endDependency(on: files[0], isStored: true)
+        core.tell()
+        guard case .journal(let entries)? = core.nextRequest() else { throw FileError.io }
+        #expect(core.told == 3 && entries.map(\.change) == [.closeSession])
+    }
+
+    @Test("A descent by another client returns the idle directories below it together")
+    func descent() throws {
+        var core = DelegatedTree.started(directory)
+        let tops = try [[1], [2], [3]].map { try core.create(.directory, $0, in: directory).inode }
+        let leaves = try tops.map { try core.create(.directory, name, in: $0).inode }
+        let now = Instant.zero + .seconds(1)
+        core.recall([directory], now: now)
+        #expect(core.recalledDirectories == [directory])
+        _ = core.lookup(leaves[2], name, now: now + .milliseconds(1))
+        core.recall([tops[0]], now: now + .milliseconds(2))
+        #expect(core.recalledDirectories == [directory, tops[0], leaves[0]])
+        core.recall([tops[1]], now: now + .milliseconds(3))
+        #expect(core.recalledDirectories == [directory] + tops + leaves[..<2])
+    }
+
+    @Test("A mirrored change keeps the delegation, unless a call uses it meanwhile (K64)")
+    func mirroring() throws {
+        var core = DelegatedTree.started(directory)
+        let file = try core.create(.file, name, in: directory).inode
+        core.tell()
+        let move = Change.rename(
+            parent: directory, name: name, newParent: .root, newName: name, flags: [], holders: [])
+        var home = core.beginMirroring(move, closed: nil, now: .zero)
+        #expect(home == nil, "the file may be open")
+        home = core.beginMirroring(move, closed: file, now: .zero)
+        #expect(home == directory)
+        var (disturbed, unanswered) = (core, core)
+        let early = disturbed.lookup(directory, name, now: .zero)
+        let after = Attributes(inode: directory, kind: .directory, mode: 0o755)
+        disturbed.endMirroring(move, in: directory, .done, directory: after)
+        unanswered.endMirroring(move, in: directory, nil, directory: nil)
+        #expect(early == nil && !disturbed.serves(directory) && !unanswered.serves(directory))
+        core.endMirroring(move, in: directory, .done, directory: after)
+        let found = core.lookup(directory, name, now: .zero)
+        #expect(found == .failure(.notFound) && !core.knows(file))
+        #expect(core.kernelTTL(in: directory, now: .zero + .seconds(10)) == nil)
+    }
+
     @Test("A truncation that would thaw a file is left to the masters (V3)")
     func thaw() throws {
         var core = DelegatedTree.started(directory)

@@ -53,6 +53,24 @@ import Testing
         expect(copies, 4, false)
     }
 
+    @Test("A lease without entries answers only for the directory, until the entries follow")
+    func withoutEntries() throws {
+        var copies = DirectoryCopies(of: SessionID(rawValue: 7))
+        _ = copies.heard(7, [], asked: .zero, now: .zero)
+        let wish = copies.beginRequest(for: directory, hasEntries: false)
+        let empty = DirectoryContent(names: [], atEnd: true, nextCookie: 4, extended: [])
+        let gone = copies.endRequest(try #require(wish), [(grant.0, empty)], now: .zero)
+        #expect(gone == [] && copies.serves(directory))
+        expect(copies, 1, false)
+        let page = copies.readDirectory(
+            directory, after: 0, limit: 9, withAttributes: false, now: .zero)
+        #expect(page == nil)
+        let again = copies.beginRequest(for: directory, hasEntries: false)
+        #expect(again == nil)
+        try copied(&copies)
+        expect(copies, 1, true)
+    }
+
     @Test("A copy goes with a change of this client, with the leader, and when nobody needs it")
     func going() throws {
         var copies = DirectoryCopies(of: SessionID(rawValue: 7))

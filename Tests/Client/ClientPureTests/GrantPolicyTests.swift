@@ -40,6 +40,19 @@ import Testing
         #expect(next == [nil, nil, nil, 128])
     }
 
+    @Test("Lookups in many new directories request a batch, and those in a busy one do not")
+    func batches() {
+        var (policy, busy) = (GrantPolicy(), GrantPolicy())
+        let batches = (20..<27 as Range<UInt64>).map { number -> Bool? in
+            let directory = InodeID(rawValue: number)
+            defer { policy.noteLeases([directory], now: .zero) }
+            busy.noteLeases([top], now: .zero)
+            return policy.lease(for: directory, .lookup([]), now: .zero)?.isWalk
+        }
+        #expect(batches == Array(repeating: false, count: 6) + [true])
+        #expect(busy.lease(for: children[0], .lookup([]), now: .zero)?.isWalk == false)
+    }
+
     @Test("The attributes of a recalled directory come with a lease, except in a walk")
     func recalled() {
         var policy = GrantPolicy()

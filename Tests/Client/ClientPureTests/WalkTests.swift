@@ -22,7 +22,9 @@ private struct Reader {
         if predicted.remove(inode(number)) == nil { misses += 1 }
         var listed = 0
         let position = WalkPosition(inode(number), in: inode(number / 1_000))
-        let files = predictor.noteOpen(position, isCached: false, now: now) { directory in
+        let size: CachedSize = { _ in 1_000 }
+        let files = predictor.noteOpen(position, isCached: false, now: now, size: size) {
+            directory in
             listed += 1
             return (0..<1_000).map {
                 let file = inode(Int(directory.rawValue) * 1_000 + $0)
@@ -65,6 +67,14 @@ private struct Reader {
         var (reader, random) = (Reader(listing: 1..<501), SeededRandom(seed: 1))
         for _ in 0..<3_000 { reader.open(1_000 + random.below(500_000)) }
         #expect(reader.listings < 200 && reader.predicted.isEmpty)
+    }
+
+    @Test("A shuffled reader of one directory finds most files fetched")
+    func scattered() {
+        var (reader, random) = (Reader(listing: 2..<3), SeededRandom(seed: 1))
+        var rest = Array(1_000..<2_000)
+        while !rest.isEmpty { reader.open(rest.remove(at: random.below(rest.count))) }
+        #expect(reader.misses < 400 && reader.listings < 25 && reader.predicted.isEmpty)
     }
 
     @Test("After unused files, a short run begins no walk")

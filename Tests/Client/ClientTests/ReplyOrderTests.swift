@@ -105,6 +105,37 @@ import Wire
         #expect(order.hasUnstableSize(try open()))
     }
 
+    @Test("Discarded attributes answer the next request, unless newer ones may exist")
+    func discarded() throws {
+        let cell = try FakeCell()
+        let (one, two, kernel) = (try cell.client(), try cell.client(), FakeKernel())
+        defer { for client in [one, two] { client.close() } }
+        let (order, file) = (ReplyOrder(two, kernel), try one.make("a"))
+        var size: UInt64 = 0
+        func lookUpChange(meanwhile: () throws -> Void = {}) throws {
+            try one.write(file, [1], at: Int(size))
+            try one.flush(file)
+            size += 1
+            let (mark, found) = (order.mark, try two.attributes(file.inode))
+            try meanwhile()
+            order.willSendEntry(found, named: nil, since: mark)
+        }
+        func known() -> UInt64? {
+            order.discardedAttributes(of: file.inode, maxAge: .seconds(60))?.size
+        }
+        try lookUpChange()
+        #expect(known() == nil, "the kernel keeps the first reply")
+        try lookUpChange()
+        #expect(known() == 2 && order.discardedAttributes(of: file.inode, maxAge: .zero) == nil)
+        order.willSendAttributes(try two.attributes(file.inode))
+        #expect(known() == nil)
+        try lookUpChange { order.willSendAttributes(try two.attributes(file.inode)) }
+        #expect(known() == nil)
+        try lookUpChange()
+        _ = try two.make("b")
+        #expect(known() == nil)
+    }
+
     @Test("An invalidation precedes the reply with another client's change, and no other reply")
     func closedFile() throws {
         let cell = try FakeCell()

@@ -7,6 +7,17 @@ import Testing
 @Suite struct CallerTests {
     private func bit(_ signal: Int32) -> UInt64 { 1 << UInt64(signal - 1) }
 
+    @Test("A process and its children with the same program are one command (K65)")
+    func commands() throws {
+        let output = try #require(popen("echo $$; sh -c 'echo $$; kill -STOP $$'; :", "r"))
+        defer { pclose(output) }
+        var line = [CChar](repeating: 0, count: 32)
+        let shells = (0..<2).compactMap { _ in fgets(&line, 32, output).map { _ in atoi(line) } }
+        defer { for shell in shells.dropFirst() { kill(shell, SIGKILL) } }
+        let found = (shells + [getpid()]).compactMap { ProcessStatus(of: $0)?.command }
+        #expect(found.count == 3 && found[0] == found[1] && found[0] != found[2])
+    }
+
     @Test("A handled, ignored, blocked or harmless signal kills nobody")
     func survived() {
         for change in [\CallerSignals.handled, \.ignored, \.blocked] {

@@ -2,7 +2,8 @@
 // three masters and three chunk servers, with the timers of production.
 //
 //  check    what holds
-//  costs    no operation needs more turns, requests, messages or syncs than its bound
+//  costs    no operation needs more turns, requests, messages or syncs than its bound, or
+//           makes its caller wait for more round trips (RoundTrips.swift)
 //
 // The counts include what timers cause meanwhile. To print them:
 //
@@ -53,6 +54,8 @@ final class CostsScenario: StoryScenario, Scenario, @unchecked Sendable {
     private var excesses: [String] = []
     private var directory = InodeID.root
     private var handles: [OpenFile] = []
+    /// The time of as many queries as RoundTrips.swift repeats each step.
+    var roundTrip = Interval.zero
 
     init(random: inout SeededRandom) {
         super.init(title: "costs", masters: 3, random: &random) { sizes in
@@ -66,7 +69,7 @@ final class CostsScenario: StoryScenario, Scenario, @unchecked Sendable {
 
     func run() {
         defer { end() }
-        // Sessions that are older than the leadership would prevent delegations for a term (K13).
+        // Sessions that are older than the leadership would delay delegations (K13).
         begin(connectingAfter: .seconds(2))
         measureNames()
         measureData()
@@ -79,6 +82,7 @@ final class CostsScenario: StoryScenario, Scenario, @unchecked Sendable {
         measureColdReads()
         let table = ["counts of \(Count.allCases.map { "\($0)" })"] + rows
         expect(excesses.isEmpty, "costs", (excesses + table).joined(separator: "\n  "))
+        measureRoundTrips()
     }
 
     // MARK: Operations

@@ -254,6 +254,9 @@ extension FileTree {
                 return reply == .outcome(found.map { .held($0.session, $0.lock) } ?? .done)
             case (.read(.lookup(let parent, let name)), .outcome(.entry(let told))):
                 return try lookup(parent, name) == told
+            case (.read(.lookup(let parent, let name)), .outcome(.opened(let told, let place))):
+                let layout = try layout(told.inode, first: 0, count: 1)
+                return try lookup(parent, name) == told && layout.withoutSets == place.withoutSets
             case (.read(.lookup(let parent, let name)), .delegated(let told)):
                 return try lookup(parent, name).inode == told.inode && told.kind == .directory
             case (.read(.attributes(let inode)), .outcome(.entry(let told))):

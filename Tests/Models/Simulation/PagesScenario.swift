@@ -47,7 +47,7 @@ final class PagesScenario: StoryScenario, Scenario, @unchecked Sendable {
     func run() {
         defer { end() }
         kernel.mount()
-        // Sessions that are older than the leadership would prevent delegations for a term (K13).
+        // Sessions that are older than the leadership would delay delegations (K13).
         begin(connectingAfter: .seconds(2))
         perform(writer) { [self] program in
             if story == .lostDelegation || story != .splitCommit && random.chance(1, of: 2) {

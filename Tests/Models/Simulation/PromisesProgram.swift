@@ -96,6 +96,7 @@ final class PromisesProgram: SimProgram, @unchecked Sendable {
         do {
             let inode = try files.lookup(directory, Self.name(number)).inode
             sleep(delay)
+            files.prefetchIfSmall(beforeOpening: inode)
             let file = try files.open(inode, options: OpenOptions(read: true)).0
             defer { files.release(file) }
             files.prefetchIfSmall(file)

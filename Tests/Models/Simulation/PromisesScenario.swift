@@ -7,7 +7,7 @@
 //  false-loss     no loss is reported for synced files
 //  no-space       a full cell fails `write` or `close`, and never drops a closed file (K18)
 //  crash-order    after a client crash, the old content or its replacement exists (K19)
-//  early-name     after a client crash, a renamed or linked file is complete or absent (K42)
+//  early-name     after a client crash, a renamed or linked file is complete or absent (K42, K63)
 //  crash-age      a client crash loses no file that was closed more than a second earlier
 //  stale-tail     a gap in a file reads as zeros, even after a writer crashed (K21)
 //  cache-age      an open file shows another client's write within a second (K2)
@@ -36,7 +36,7 @@ import Wire
 final class PromisesScenario: StoryScenario, Scenario, @unchecked Sendable {
     private enum Story: String, CaseIterable {
         case fullCell, lostSession, crash, staleTail, openFile, twoWriters, replace, brokenLink
-        case faults, newNames, durable, silence, takeover, overwrite
+        case faults, newNames, durable, silence, takeover, overwrite, lateData
     }
 
     private let story: Story
@@ -69,6 +69,7 @@ final class PromisesScenario: StoryScenario, Scenario, @unchecked Sendable {
         case .lostSession: loseSession()
         case .crash: crashWriter()
         case .newNames: crashWhileNaming()
+        case .lateData: publishWithLateData()
         case .faults: writeUnderFaults()
         case .staleTail: lengthenAfterCrash()
         case .openFile: watchOpenFile()

@@ -81,6 +81,8 @@ final class RestartableMount: @unchecked Sendable {
     private(set) var crashes = 0
     /// The directory of an exclusive mount.
     var locked: InodeID?
+    /// The process from which the calls come.
+    var caller: UInt64? = 1
     /// Runs in each successor before it serves.
     var didTakeOver: (Server, InheritedState) -> Void = { _, _ in }
 
@@ -104,6 +106,7 @@ final class RestartableMount: @unchecked Sendable {
     func start() {
         var options = ClientOptions(
             label: "mount", cacheBytes: 1 << 20, writeBufferBytes: 4 << 20, usesJournal: true)
+        options.callingProcess = { [unowned self] in caller }
         options.recovery = try? RecoveryLog(memory)
         scenario.expect(options.recovery != nil, "errors", "the recovery log is unreadable")
         let process = SimProcess(

@@ -46,7 +46,7 @@ final class RestartsScenario: StoryScenario, Scenario, @unchecked Sendable {
             end()
         }
         for node in world.nodes { world.start(node) }
-        // Sessions that are older than the leadership would prevent delegations for a term (K13).
+        // Sessions that are older than the leadership would delay delegations (K13).
         wait(.seconds(2))
         start(observer) { $0.connect() }
         mount.start()
@@ -427,17 +427,34 @@ final class RestartsScenario: StoryScenario, Scenario, @unchecked Sendable {
         }
     }
 
-    /// A program publishes a file by a link and does not sync it, as git does (K42).
+    /// A program publishes a file by a link and does not sync it, as git does. Long after
+    /// the crash, it renames its index into place (K65).
     private func crashAfterLink() {
+        let isKnown = random.chance(2, of: 3)
+        mount.caller = isKnown ? 1 : nil
         mount.perform { [self] server in
             try server.program.put(2, in: own)
             let draft = try server.files.lookup(own, Program.name(2)).inode
             _ = try server.files.link(draft, own, Program.name(3))
         }
-        replaceProcess()
+        for _ in 0...random.below(2) {
+            replaceProcess()
+            waitUntil("the takeover") { mount.isServing }
+        }
+        wait(.seconds(10))
         mount.perform { [self] server in
-            let found = try server.program.get(3, in: own)
-            expect(found == Program.content(2), "silent-loss", "the linked file is lost")
+            func publish(_ number: Int) throws -> Bool {
+                try server.program.put(-number, [1], in: .root)
+                let (draft, name) = (Program.name(-number), Program.name(number))
+                return (try? server.files.rename(.root, draft, .root, name, flags: [])) != nil
+            }
+            let caller = exchange(&mount.caller, with: 2)
+            expect(try publish(10), "errors", "the rename of another process fails")
+            mount.caller = caller
+            let isIntact = try server.program.get(3, in: own) == Program.content(2)
+            expect(try !publish(11) || isIntact, "silent-loss", "the index names a lost file")
+            expect(try publish(12), "errors", "the loss is reported twice")
+            if !isIntact { reached.insert("link-lost") }
         }
     }
 

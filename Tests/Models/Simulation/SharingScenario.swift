@@ -46,7 +46,7 @@ final class SharingScenario: StoryScenario, Scenario, @unchecked Sendable {
 
     func run() {
         defer { end() }
-        // Sessions that are older than the leadership would prevent delegations for a term (K13).
+        // Sessions that are older than the leadership would delay delegations (K13).
         begin(connectingAfter: .seconds(2))
         switch story {
         case .singleFiles: useSingleFiles()
@@ -205,13 +205,6 @@ final class SharingScenario: StoryScenario, Scenario, @unchecked Sendable {
         perform(observer) { [self] program in
             _ = try program.makeDirectory(1, in: directories[0])
             expect(world.now >= mark, "kernel-lease", "changed \(mark - world.now) too early")
-        }
-    }
-    private func restartLeader() {
-        for node in world.nodes where (node.core as? MasterCore)?.isLeading == true {
-            world.crash(node, power: false)
-            world.start(node)
-            reached.insert("leader-restarted")
         }
     }
 

@@ -58,6 +58,7 @@ final class SimKernel: KernelNotifier, @unchecked Sendable {
     ) throws -> KernelHandle {
         let found = try files.lookup(directory, PromisesProgram.name(number))
         mounted.order.willSendEntry(found, named: nil)
+        files.prefetchIfSmall(beforeOpening: found.inode)
         let file = try files.open(found.inode, options: OpenOptions(read: true, write: write)).0
         let handle = mounted.add(file, [], isEmptied: false, mapsDirectHandles: false, request: 0)
         if delay > .zero { program.sleep(delay) }

@@ -3,6 +3,7 @@
 import Base
 import Client
 import LogStore
+import Master
 import Node
 import Wire
 
@@ -60,7 +61,7 @@ class StoryScenario: WorldObserver, @unchecked Sendable {
             cacheBytes: 1 << 20, writeBufferBytes: 4 << 20,
             usesJournal: usesJournal)
         let author = Author(.init(user: UInt32(number), program: [], host: []))
-        options.author = { author }
+        (options.author, options.callingProcess) = ({ author }, { 1 })
         let process = SimProcess(
             number: number, world: world, masters: ReplicasScenario.addresses(masters),
             options: options, keyID: key, random: &random)
@@ -133,6 +134,14 @@ class StoryScenario: WorldObserver, @unchecked Sendable {
         perform(writer, write)
         wait(.milliseconds(900))
         writer.process.die()
+    }
+
+    func restartLeader() {
+        for node in world.nodes where (node.core as? MasterCore)?.isLeading == true {
+            world.crash(node, power: false)
+            world.start(node)
+            reached.insert("leader-restarted")
+        }
     }
 
     func wait(_ interval: Interval) { world.run(until: world.now + interval) }

@@ -163,9 +163,10 @@ final class WalksScenario: StoryScenario, Scenario, @unchecked Sendable {
                 let sampled = step < 4 ? 0 : 3 * (step - 3)
                 try read(files.remove(at: story == .sampled ? sampled : program.random.below(160)))
             }
-            // The random reader may begin two walks by chance.
-            expect(
-                reads <= 40 + (story == .sampled ? 16 : 32), "waste", "\(reads) reads for 40 files")
+            // The random reader may begin two walks by chance. After an eighth of the files, both
+            // readers look like one that reads them all, and spend their credit of 32 + 2 × 15.
+            let waste = (story == .sampled ? 16 : 32) + 62
+            expect(reads <= 40 + waste, "waste", "\(reads) reads for 40 files")
         }
     }
 

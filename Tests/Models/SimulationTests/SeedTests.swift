@@ -216,8 +216,8 @@ private func expectNoFailure(
                 "brokenLink", "close-refused", "crash", "faults", "fullCell", "loss-reported",
                 "lostSession", "newNames", "openFile", "replace", "staleTail", "twoWriters",
                 "durable", "nowriteback", "one-round", "overwritten", "saved", "silence",
-                "write-refused",
-            ])
+                "write-refused", "names-ahead",
+            ], rare: ["names-lost"])
     }
 
     @Test("Clients that share files need the designed round trips, and keep all guarantees")

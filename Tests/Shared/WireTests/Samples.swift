@@ -264,6 +264,7 @@ extension Samples {
             .sets(list { $0.name() }), .statistics, .masters, .obstacle(to: lock()),
             .content(name(), after: number()), .keys, .format,
             .checksums(name(), after: number()), .entries(name(), from: bytes()),
+            .locks(in: .root),
         ]
         let calls: [SessionCall] = [
             .open(name()), .close(name()), .opened(list { $0.name() }, isAll: flag()),
@@ -278,7 +279,7 @@ extension Samples {
             .downgrade(
                 list { KernelLease(directory: $0.name(), remaining: .seconds(1)) }, leader: number()
             ),
-            .withdraw(name()), .abandoned(since: number()),
+            .withdraw(name()), .abandoned(since: number()), .registered(leader: 7),
             .awaitLock(lock(), atMost: Interval(nanoseconds: Int64(random.below(9)))),
             describeQuery(),
         ]
@@ -381,6 +382,7 @@ extension Samples {
                     fenceVersion: number(), inodes: list { $0.name() }, isComplete: flag())),
             .checksums(
                 NameChecksums(checksums: list { $0.number() }, next: flag() ? number() : nil)),
+            .locks([.end(of: .root)]),
         ]
     }
     mutating func replies() -> [MetadataReply] {

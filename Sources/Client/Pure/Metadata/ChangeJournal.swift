@@ -1,12 +1,22 @@
 // The changes that a client made under its delegations and the masters have not yet confirmed.
 //
-// Invariant: the journal is sent in order, one batch at a time, so the masters have a prefix of
-// the changes of a client that died.
+// Invariants:
+//  1. The journal is sent in order, one batch at a time, so the masters have a prefix of the
+//     changes of a client that died.
+//  2. No entry is sent before the data that it depends on is stored (K63).
 
 import Base
 
 /// Changes are numbered from 1. The numbers continue across sessions.
 struct ChangeJournal: Sendable {
+    /// The entries from `number` on must not become durable before the closed file's data.
+    private struct Dependency {
+        enum State { case pending, stored, lost }
+        let file: InodeID
+        let number: UInt64
+        var state = State.pending
+    }
+
     private var entries: [JournalEntry] = []
     /// For each entry, the inodes that it touched or created.
     private var subjects: [[InodeID]] = []
@@ -26,15 +36,25 @@ struct ChangeJournal: Sendable {
     private var awaited: UInt64 = 0
     /// The masters refused the last batch because their disks were full.
     private(set) var isRefused = false
+    /// By ascending number. Each remains until its entry is confirmed.
+    private var dependencies: [Dependency] = []
 
     init(after number: UInt64 = 0) { confirmed = number }
 
     var count: Int { entries.count }
     /// The number of the last change.
     var made: UInt64 { confirmed + UInt64(entries.count) }
-    var affectedInodes: Set<InodeID> { Set(affected.compactMap(\.self)) }
+    var affectedInodes: Set<InodeID> {
+        Set(affected.compactMap(\.self)).union(dependencies.lazy.map(\.file))
+    }
     var isUrgent: Bool { awaited > confirmed || entries.count >= Limits.journalBatch }
-    var hasBatch: Bool { inFlight == 0 && !entries.isEmpty }
+    var hasBatch: Bool { inFlight == 0 && sendable > confirmed }
+    private var obstacle: Dependency? { dependencies.first { $0.state != .stored } }
+    /// The number of the last change that waits for no data.
+    var sendable: UInt64 { obstacle.map { $0.number - 1 } ?? made }
+    var awaitsData: Bool { obstacle != nil }
+    /// Whether the next entry depends on data that is lost, and can never be sent.
+    var isBlockedByLoss: Bool { obstacle?.state == .lost && sendable == confirmed }
 
     /// An unconfirmed change, and the inode that it affects.
     subscript(number: UInt64) -> (change: Change, affected: InodeID?) {
@@ -45,6 +65,23 @@ struct ChangeJournal: Sendable {
     mutating func hurry() { awaited = made }
     /// The last entry has created a file with a confirmed placement.
     mutating func notePlacedBirth() { placedBirths.insert(made) }
+
+    /// Makes all later entries depend on a file's data. Returns false if some already do.
+    mutating func beginDependency(on file: InodeID) -> Bool {
+        guard index(of: file) == nil else { return false }
+        dependencies.append(Dependency(file: file, number: made + 1))
+        return true
+    }
+    mutating func endDependency(on file: InodeID, isStored: Bool) {
+        if let index = index(of: file) { dependencies[index].state = isStored ? .stored : .lost }
+    }
+    /// Withdraws a dependency on which no change has relied.
+    mutating func cancelDependency(on file: InodeID) {
+        if let index = index(of: file) { dependencies.remove(at: index) }
+    }
+    private func index(of file: InodeID) -> Int? {
+        dependencies.lastIndex { $0.file == file && $0.state == .pending }
+    }
 
     mutating func append(
         _ entry: JournalEntry, _ touched: consuming [InodeID], _ outcome: Outcome,
@@ -66,7 +103,7 @@ struct ChangeJournal: Sendable {
     /// Puts the next batch in flight. Requires `hasBatch`.
     mutating func takeBatch() -> [JournalEntry] {
         var (bytes, last) = (0, Author?.none)
-        for entry in entries.prefix(Limits.journalBatch) {
+        for entry in entries.prefix(min(Limits.journalBatch, Int(sendable - confirmed))) {
             bytes += entry.change.weight
             if let author = entry.author, exchange(&last, with: author) != author {
                 bytes += author.encodedSize
@@ -86,6 +123,7 @@ struct ChangeJournal: Sendable {
         if !placedBirths.isEmpty {
             placedBirths = placedBirths.filter { [confirmed] in $0 > confirmed }
         }
+        dependencies.removeAll { [confirmed] in $0.number <= confirmed }
         subjects.removeFirst(inFlight)
         affected.removeFirst(inFlight)
         entries.removeFirst(inFlight)

@@ -5,7 +5,7 @@
 //   (none)        created locally, or delegated by the masters     held: served locally
 //   held          recalled or idle                                 recalled: still served
 //   recalled      its files are settled                            returning: the masters serve it
-//   held          a change reaches beyond it                       returning
+//   held          a change reaches beyond it, and is not mirrored  returning
 //   returning     its journal entries and file data are durable,   (none)
 //                 and the delegation is returned
 //   any           the session ends                                 (none): unsent changes are lost
@@ -33,9 +33,6 @@ package struct DelegatedTree: Sendable {
     private static let filesPerSet: UInt64 = 16
     /// More inodes are reserved when fewer than this are left.
     private static let fewInodes = Limits.reservedInodes / 2
-
-    /// The number of files that concurrent callers can create and store within one round.
-    private static let placedAhead = 16
 
     /// An idle delegation is returned, so that no other client has to wait for it.
     static let idle = Interval.seconds(60)
@@ -65,9 +62,20 @@ package struct DelegatedTree: Sendable {
     /// The times until which the kernel may cache directories that have been returned.
     private var kernelLeases: [InodeID: Instant] = [:]
     var partial = PartialDirectories()
-    var opens: [InodeID: Int] = [:]
+    /// The uses of a file that the leader would not keep it for.
+    struct Opens: Equatable {
+        var local = 0
+        /// The file was open before its delegation. This outlasts all its handles (K66).
+        var isAdopted = false
+    }
+    var opens: [InodeID: Opens] = [:]
     /// Directories and unlinked files for which a call is at the masters.
     var closed: Set<InodeID> = []
+    /// Directories with a change at the masters whose result the tree will mirror.
+    var mirroring: Set<InodeID> = []
+    /// When a name last moved from each of these directories to a shared one.
+    var exports: [InodeID: Instant] = [:]
+    private var predictor = RecallPredictor()
     /// Files whose names or homes are about to change. Their ends must not be opened.
     var moving: [InodeID: Int] = [:]
     /// Files that existed before their delegation, which other clients may have changed.
@@ -78,14 +86,15 @@ package struct DelegatedTree: Sendable {
     var volumeEnds = (files: Set<InodeID>(), bound: 0)
     private var sets: [SetID] = []
     private var isPlacedByReports = false
-    /// Whether new files take inodes whose first chunks were placed in advance (K47).
-    package var placesAhead = false
-    /// Those inodes, oldest first, each with the number of its journal entry.
-    private var placements: [(inode: InodeID, set: SetID, number: UInt64)] = []
+    /// Whether the cell allows placements, and whether each `close` sends its data at once (K47).
+    package var placing = (isAllowed: false, isCertain: false)
+    private var placements = Placements()
     /// The cell requires every change to be durable before the reply.
     package private(set) var isOff = false
     private var isReserving = false
     private var journal = ChangeJournal()
+    /// The chunks that are being moved. A move follows the journal, so no dependency may begin.
+    package var chunkMoves = 0
     /// The time of the last change. No change is older than the inodes that it changes.
     private(set) var lastTime = Timestamp.zero
 
@@ -110,11 +119,15 @@ package struct DelegatedTree: Sendable {
     }
     /// The number of the inode's last unconfirmed change, or 0.
     package func lastChange(of inode: InodeID) -> UInt64 { journal.changes[inode] ?? 0 }
-    /// The number of the unconfirmed change that makes a file's first chunk known to the masters,
-    /// or 0.
-    package func birth(of inode: InodeID) -> UInt64 {
-        guard let number = journal.births[inode] else { return 0 }
-        return journal.placedBirths.contains(number) ? 0 : number
+    /// The number of the unconfirmed change that creates an inode, or 0.
+    package func birth(of inode: InodeID) -> UInt64 { journal.births[inode] ?? 0 }
+    /// Precedes the sending of a file's data. Returns the number of the unconfirmed change that
+    /// makes its first chunk known to the masters, or 0.
+    package mutating func prepareData(of file: InodeID, now: @autoclosure () -> Instant) -> UInt64 {
+        guard let number = journal.births[file] else { return 0 }
+        let isPlaced = journal.placedBirths.contains(number)
+        placements.noteEarlyData(isPlaced: isPlaced, now: now())
+        return isPlaced ? 0 : number
     }
     package func knows(_ inode: InodeID) -> Bool { tree.knows(inode) }
     /// Whether a file may be newer than the masters know; with `isLonger`, also longer.
@@ -165,11 +178,12 @@ package struct DelegatedTree: Sendable {
     package func isAlone(_ inode: InodeID) -> Bool { serves(inode) && !preexisting.contains(inode) }
 
     /// The only directory that keeps a change from being local. Without its delegation, the change
-    /// would force the return of others.
-    package func missingDirectory(for change: Change) -> InodeID? {
+    /// would force the return of others. `source` is the directory of the file to link, if known.
+    package func missingDirectory(for change: Change, source: InodeID? = nil) -> InodeID? {
         let touched = tree.touched(by: change)
         let missing = touched.filter { !serves($0) }
         guard missing.count == 1, touched.count > 1 else { return nil }
+        if case .link(missing[0], _, _) = change { return source }
         return tree.home(of: missing[0]) == missing[0] ? missing[0] : nil
     }
     /// Whether there is room for the content of more directories.
@@ -182,9 +196,9 @@ package struct DelegatedTree: Sendable {
     /// Pins the directory that covers an inode, and returns it for `leave`. Returns nil if the call
     /// must go to the masters.
     package mutating func enter(_ inode: InodeID) -> InodeID? {
-        guard serves(inode), let home = tree.home(of: inode), !closed.contains(home) else {
-            return nil
-        }
+        guard serves(inode), let home = tree.home(of: inode), !closed.contains(home),
+            !abandonMirroring(of: home)
+        else { return nil }
         updateDelegation(home) { $0.users += 1 }
         return home
     }
@@ -207,9 +221,9 @@ package struct DelegatedTree: Sendable {
     /// The kernel cache TTL: an eighth of the delegation's age, which bounds the share of time
     /// that a writer on another client can lose to it. Nil if that is less than a tick.
     package func kernelTTL(in directory: InodeID, now: Instant) -> Interval? {
-        guard let granted = delegations[directory]?.granted, !recalled.contains(directory) else {
-            return nil
-        }
+        guard let granted = delegations[directory]?.granted, !recalled.contains(directory),
+            !isExporting(directory, now: now)
+        else { return nil }
         let ttl = min((now - granted) / 8, Limits.kernelTTL)
         return ttl < Self.tick ? nil : ttl
     }
@@ -237,7 +251,9 @@ package struct DelegatedTree: Sendable {
     /// Routes queries about an inode to the masters until `open`. Returns nil if another call has
     /// already done so, and false if the cache does not serve the inode.
     package mutating func close(_ inode: InodeID) -> Bool? {
-        guard serves(inode) else { return false }
+        guard serves(inode), !abandonMirroring(of: delegationUnit(over: inode)) else {
+            return false
+        }
         return closed.insert(delegationUnit(over: inode)).inserted ? true : nil
     }
     package mutating func open(
@@ -255,6 +271,25 @@ package struct DelegatedTree: Sendable {
     package mutating func recall(_ directories: [InodeID]) {
         for directory in directories where holds(directory) && !returning.contains(directory) {
             recalled.insert(directory)
+        }
+    }
+    /// The same for the leader's recalls. It also marks those that are likely to follow, unless
+    /// they have been used since the other client began its descent.
+    package mutating func recall(_ directories: [InodeID], now: Instant) {
+        for directory in directories where serves(directory) && !recalled.contains(directory) {
+            recall([directory])
+            let children = tree.subdirectories(of: directory)
+            guard
+                var (rest, since) = predictor.noteRecall(
+                    of: directory, children: children, now: now)
+            else { continue }
+            since = since + Self.idle
+            var seen: Set<InodeID> = []
+            while let next = rest.popLast() {
+                guard let held = delegations[next], seen.insert(next).inserted else { continue }
+                if held.expiry < since, held.users == 0 { recall([next]) }
+                rest += tree.subdirectories(of: next)
+            }
         }
     }
     /// The inodes that are not delegated here, except directories whose removal is in the journal.
@@ -278,11 +313,15 @@ package struct DelegatedTree: Sendable {
         let homes = tree.touched(by: change).compactMap { tree.home(of: $0) }
         var isHere = false
         for home in homes where delegations[home] != nil {
-            recalled.remove(home)
-            returning.insert(home)
+            beginReturn(of: home)
             isHere = true
         }
         return isHere
+    }
+    mutating func beginReturn(of directory: InodeID) {
+        guard holds(directory) else { return }
+        recalled.remove(directory)
+        returning.insert(directory)
     }
 
     /// The returning directories that no call uses, with the time until which the kernel may still
@@ -310,6 +349,7 @@ package struct DelegatedTree: Sendable {
             let end = cacheEnd(of: directory, now: now)
             if now < end { kernelLeases[directory] = end }
             delegations[directory] = nil
+            mirroring.remove(directory)
             partial.filters[directory] = nil
             tree.forget(directory, of: session)
         }
@@ -337,7 +377,7 @@ package struct DelegatedTree: Sendable {
         {
             return .masters
         }
-        if tree.mayClose(change, by: session) { return .masters }
+        if tree.mayClose(change, by: session) || spreadsOpenFile(change) { return .masters }
         // The sets may hold data beyond the end that an earlier client never reported.
         if case .lock(let wish, _) = change, wish.flavour == .end,
             moving[wish.inode] != nil || wish.isExclusive && preexisting.contains(wish.inode)
@@ -346,7 +386,7 @@ package struct DelegatedTree: Sendable {
         }
         // These are loops because a closure would copy the whole cache.
         for inode in touched where !serves(inode) { return .masters }
-        for inode in touched where !use(inode, now) { return .later }
+        for inode in touched where !use(inode, now) { return serves(inode) ? .later : .masters }
         guard journal.count < Limits.journalLength else { return .later }
         if case .lock(let wish, _) = change, let held = tree.obstacle(to: wish, of: session) {
             // Linux releases an flock before it requests the other mode.
@@ -365,24 +405,28 @@ package struct DelegatedTree: Sendable {
             return .done(outcome)
         }
         if creation.isHeld { delegations[attributes.inode] = Delegation(now: now) }
-        if case .create(let asked) = change, asked.isOpen { opens[attributes.inode] = 1 }
-        if creation.kind == .file { renewPlacements(after: creation, sets: sets, at: time) }
+        if case .create(let asked) = change, asked.isOpen {
+            opens[attributes.inode] = Opens(local: 1)
+        }
+        if creation.kind == .file { renewPlacements(after: creation, sets, at: time, now) }
         return .done(outcome)
     }
 
     /// Removes the placement that a new file has consumed, and journals those of later files.
     private mutating func renewPlacements(
-        after creation: Creation, sets: [SetID], at time: Timestamp
+        after creation: Creation, _ sets: [SetID], at time: Timestamp, _ now: Instant
     ) {
-        if let used = placements.first, used.inode == creation.inode {
-            placements.removeFirst()
-            if used.set == creation.set, used.number <= told { journal.notePlacedBirth() }
+        if let used = creation.inode.flatMap({ placements.take($0) }), used.set == creation.set,
+            used.number <= told
+        {
+            journal.notePlacedBirth()
         }
-        guard placesAhead, !sets.isEmpty else { return }
-        while placements.count < Self.placedAhead, let inode = tree.unplacedReservation {
+        guard placing.isAllowed, !sets.isEmpty else { return }
+        for _ in 0..<placements.shortage(isCertain: placing.isCertain, now: now) {
+            guard let inode = tree.unplacedReservation else { return }
             let set = next(of: sets)
             guard write(.lock(.placement(of: inode, in: set)), at: time).isSuccess else { return }
-            placements.append((inode, set, made))
+            placements.add(.init(inode: inode, set: set, number: made))
         }
     }
 
@@ -394,7 +438,7 @@ package struct DelegatedTree: Sendable {
         }
         switch change {
         case .create(var creation):
-            let placed = creation.kind == .file ? placements.first : nil
+            let placed = creation.kind == .file ? placements.next : nil
             guard let inode = placed?.inode ?? tree.unplacedReservation else { return nil }
             creation.inode = inode
             creation.isOpen = false
@@ -479,6 +523,20 @@ package struct DelegatedTree: Sendable {
     package func isTransient(_ inode: InodeID) -> Bool {
         journal.births[inode] != nil && ((try? tree.attributes(of: inode))?.links ?? 0) == 0
     }
+
+    /// The number of the last change that waits for no data (K63).
+    package var sendable: UInt64 { journal.sendable }
+    package var awaitsData: Bool { journal.awaitsData }
+    /// Keeps all later changes from the masters until the dependency on a closed file's data ends
+    /// or is cancelled. Returns false if that is not possible now.
+    package mutating func beginDependency(on file: InodeID) -> Bool {
+        chunkMoves == 0 && serves(file) && journal.beginDependency(on: file)
+    }
+    package mutating func endDependency(on file: InodeID, isStored: Bool) {
+        journal.endDependency(on: file, isStored: isStored)
+    }
+    package mutating func cancelDependency(on file: InodeID) { journal.cancelDependency(on: file) }
+
     private var needsInodes: Bool {
         !isOff && !isReserving && tree.delegations.reservations.count < Self.fewInodes
     }
@@ -489,6 +547,10 @@ package struct DelegatedTree: Sendable {
         if needsInodes {
             isReserving = true
             return .reserve(UInt32(Limits.reservedInodes - tree.delegations.reservations.count))
+        }
+        // The masters refuse this entry, and so expire the session and fence it (K16).
+        if journal.isBlockedByLoss {
+            return .journal([JournalEntry(time: lastTime, change: .closeSession)])
         }
         return journal.hasBatch ? .journal(journal.takeBatch()) : nil
     }

@@ -61,7 +61,7 @@ extension DelegatedTree: KnownNames {
     mutating func use(_ inode: InodeID, _ now: Instant) -> Bool {
         guard serves(inode) else { return false }
         let home = delegationUnit(over: inode)
-        guard !closed.contains(home) else { return false }
+        guard !closed.contains(home), !abandonMirroring(of: home) else { return false }
         updateDelegation(home) { $0.expiry = now + Self.idle }
         return true
     }
@@ -95,7 +95,12 @@ extension DelegatedTree: KnownNames {
     /// Merges unconfirmed local changes into attributes from the masters. Returns nil if the caller
     /// must query again once the masters have those changes.
     package func amended(_ said: Attributes) -> Attributes? {
-        if serves(said.inode), let own = try? tree.attributes(of: said.inode) { return own }
+        if serves(said.inode),
+            mirroring.isEmpty || !mirroring.contains(delegationUnit(over: said.inode)),
+            let own = try? tree.attributes(of: said.inode)
+        {
+            return own
+        }
         return lastChange(of: said.inode) == 0 ? said : nil
     }
 
@@ -107,6 +112,8 @@ extension DelegatedTree: KnownNames {
         tree.locks.closesCycle(wish, of: session, waiting: waiting.map { (session, $0) })
     }
 
+    package func child(_ parent: InodeID, _ name: [UInt8]) -> InodeID? { tree.child(parent, name) }
+
     // MARK: Open files
 
     /// Opens a delegated file. Returns its attributes and the location of its first chunk.
@@ -114,14 +121,23 @@ extension DelegatedTree: KnownNames {
         _ inode: InodeID, now: Instant
     ) -> Result<(Attributes, Layout), FileError>? {
         let found = place(of: inode, now: now)
-        if case .success? = found { opens[inode, default: 0] += 1 }
+        if case .success? = found { opens[inode, default: Opens()].local += 1 }
         return found
     }
-    /// Closes one local open of a file. Returns true if that freed an unlinked file. `isRetained`:
-    /// the kernel still refers to the file.
-    package mutating func closeFile(_ inode: InodeID, isRetained: Bool = false) -> Bool {
-        guard let count = opens[inode] else { return false }
-        opens[inode] = count > 1 ? count - 1 : nil
+    /// Keeps the files that were open before their delegation, and adds their locks (K66).
+    package mutating func adopt(_ files: [InodeID], locks: [FileLock]) {
+        for file in files where serves(file) { opens[file, default: Opens()].isAdopted = true }
+        tree.take(locks, for: session)
+    }
+    /// Closes one local open of a file, or ends its adoption. Returns true if that freed an
+    /// unlinked file. `isRetained`: the kernel still refers to the file.
+    package mutating func closeFile(
+        _ inode: InodeID, isAdopted: Bool = false, isRetained: Bool = false
+    ) -> Bool {
+        guard var left = opens[inode] else { return false }
+        // The handle may stem from an earlier delegation, whose return has ended its count.
+        if isAdopted { left.isAdopted = false } else { left.local = max(0, left.local - 1) }
+        opens[inode] = left == Opens() ? nil : left
         partial.used?.insert(inode)
         guard !isRetained, isUnusedOrphan(inode) else { return false }
         write(.releaseOrphans([inode]), at: lastTime)
@@ -153,17 +169,40 @@ extension DelegatedTree: KnownNames {
     /// whose return would flush them, or it gives them the name of an older file.
     package func needingContent(for change: Change) -> [InodeID] {
         switch change {
-        case .link(let inode, let parent, _): return tree.home(of: inode) == parent ? [] : [inode]
+        case .link(let inode, _, _): return keepsDelegated(change) ? [] : [inode]
         case .rename(let parent, let name, let newParent, let newName, let flags, _, _, _):
             let moved = tree.child(parent, name)
             let replaced = tree.child(newParent, newName)
             if flags.contains(.exchange) { return [moved, replaced].compactMap(\.self) }
-            // No delegation covers a file with links in two directories.
-            let links = moved.flatMap { try? tree.attributes(of: $0).links } ?? 1
-            let stays = parent == newParent || serves(newParent) && links == 1
-            return stays && replaced == nil ? [] : [moved].compactMap(\.self)
+            return keepsDelegated(change) && replaced == nil ? [] : [moved].compactMap(\.self)
         default: return []
         }
+    }
+    /// Whether a delegation still covers the file that a link or a plain rename names. None covers
+    /// a file with links in two directories.
+    package func keepsDelegated(_ change: Change) -> Bool {
+        switch change {
+        case .link(let inode, let parent, _): return tree.home(of: inode) == parent
+        case .rename(let parent, let name, let newParent, _, let flags, _, _, _):
+            guard !flags.contains(.exchange) else { return false }
+            let links = tree.child(parent, name).flatMap { try? tree.attributes(of: $0).links }
+            return parent == newParent || serves(newParent) && links ?? 1 == 1
+        default: return false
+        }
+    }
+    /// Whether a change would leave an open file with links in two directories. No return of a
+    /// delegation would then register that open with the leader (K13).
+    func spreadsOpenFile(_ change: Change) -> Bool {
+        let files: [InodeID]
+        switch change {
+        case .link(let inode, let parent, _) where tree.home(of: inode) ?? parent != parent:
+            files = [inode]
+        case .rename(let parent, _, let newParent, _, _, _, _, _) where parent != newParent:
+            files = change.places.compactMap { tree.child($0.parent, $0.name) }
+                .filter { (try? tree.attributes(of: $0).links) ?? 1 > 1 }
+        default: return false
+        }
+        return files.contains(where: isOpen)
     }
     package func hasEnd(of file: InodeID) -> Bool { tree.isEndOpen(file, by: session) }
     /// Until `moved`, a sync of these files must not rely on the delegation that covers them.

@@ -5,6 +5,9 @@
 //   held        recalled, changed by this client, idle, or evicted   (none): returned
 //   held        another master leads                                 (none)
 //
+// A full cache would evict most leases before their second use. A lookup then requests a lease
+// without the entries, which saves only the query for the directory in each path.
+//
 // Invariant: a lease answers only before `until`. The client polled the leader less than
 // `Limits.shareTerm` before that time, and the reply listed all recalls.
 
@@ -14,25 +17,37 @@ package import FileTree
 package struct DirectoryCopies: KnownNames, Sendable {
     private struct Request: Sendable {
         let directory: InodeID
+        let hasEntries: Bool
         /// The directories that were returned while it was in flight. Its reply may contain them.
         var returned: Set<InodeID> = []
     }
     /// An unused lease is returned after this time.
     private static let idle = Interval.seconds(5)
+    /// Beyond either of these, the cache evicts leases.
+    private static let mostLeases = Limits.copies - Limits.grantedDirectories
+    private static let mostInodes = Limits.heldInodes / 2
 
     private let session: SessionID
     private var part = FileTree.partial
     /// The time of each lease's last use.
     private var used: [InodeID: Instant] = [:]
+    /// The directories that are leased without their entries.
+    private var withoutEntries: Set<InodeID> = []
     private var requests: [UInt64: Request] = [:]
     /// The number of the last request.
     package private(set) var number: UInt64 = 0
     /// The leadership that granted the leases.
     package private(set) var leader: UInt64 = 0
     private var until = Instant.zero
+    /// No lease is requested, and those that arrive are returned.
+    package var isPaused = false
 
     package init(of session: SessionID) { self.session = session }
     package var count: Int { used.count }
+    /// Whether the entries of any directory fit without an eviction.
+    package var hasRoom: Bool {
+        used.count < Self.mostLeases && part.inodeCount + Limits.heldNames <= Self.mostInodes
+    }
 
     // MARK: Acquiring and returning
 
@@ -52,12 +67,14 @@ package struct DirectoryCopies: KnownNames, Sendable {
     }
 
     /// Returns the number of a new request, or nil if the lease is held or requested already.
-    package mutating func beginRequest(for directory: InodeID) -> UInt64? {
-        guard leader != 0, used[directory] == nil,
+    package mutating func beginRequest(for directory: InodeID, hasEntries: Bool = true) -> UInt64? {
+        guard leader != 0, !isPaused,
+            used[directory] == nil || hasEntries && withoutEntries.contains(directory),
+            hasEntries || used.count < Self.mostLeases,
             !requests.values.contains(where: { $0.directory == directory })
         else { return nil }
         number += 1
-        requests[number] = Request(directory: directory)
+        requests[number] = Request(directory: directory, hasEntries: hasEntries)
         return number
     }
 
@@ -69,15 +86,16 @@ package struct DirectoryCopies: KnownNames, Sendable {
         guard let request = requests.removeValue(forKey: number) else { return [] }
         var gone: [InodeID] = []
         for (attributes, content) in granted {
-            if request.returned.contains(attributes.inode) {
+            if isPaused || request.returned.contains(attributes.inode) {
                 gone.append(attributes.inode)
-            } else if used.updateValue(now, forKey: attributes.inode) == nil {
+            } else if used.updateValue(now, forKey: attributes.inode) == nil
+                || withoutEntries.remove(attributes.inode) != nil
+            {
                 part.take(attributes, content, for: session)
+                if !request.hasEntries { withoutEntries.insert(attributes.inode) }
             }
         }
-        if used.count > Limits.copies - Limits.grantedDirectories
-            || part.inodeCount > Limits.heldInodes / 2
-        {
+        if used.count > Self.mostLeases || part.inodeCount > Self.mostInodes {
             gone += used.sorted { ($0.value, $0.key) < ($1.value, $1.key) }.prefix(used.count / 2)
                 .map(\.key)
         }
@@ -88,6 +106,7 @@ package struct DirectoryCopies: KnownNames, Sendable {
     private mutating func drop(_ directories: [InodeID]) {
         for number in requests.keys.sorted() { requests[number]?.returned.formUnion(directories) }
         for directory in directories where used.removeValue(forKey: directory) != nil {
+            withoutEntries.remove(directory)
             part.forget(directory, of: session)
         }
     }
@@ -104,7 +123,9 @@ package struct DirectoryCopies: KnownNames, Sendable {
     // MARK: Queries
 
     package func serves(_ inode: InodeID) -> Bool { part.isHeld(inode, by: session) }
-    package func lacks(_ name: [UInt8]?, in directory: InodeID) -> Bool { false }
+    package func lacks(_ name: [UInt8]?, in directory: InodeID) -> Bool {
+        !withoutEntries.isEmpty && withoutEntries.contains(directory)
+    }
     package func home(of inode: InodeID) -> InodeID? { part.home(of: inode) }
 
     package mutating func ask<Value>(

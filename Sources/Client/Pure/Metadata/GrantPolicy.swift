@@ -6,7 +6,7 @@
 //  - Each request to the masters raises the size limit of a grant by `namesPerRequest` entries, so
 //    a large directory is granted only after more use. A listing has no such limit.
 //  - A client that lists a directory and then its child is walking a tree. Its requests then cover
-//    the following directories too.
+//    the following directories too. So do those of a client whose lookups have needed many leases.
 
 package import Base
 
@@ -38,6 +38,7 @@ package struct GrantPolicy: Sendable {
         var changes = Changes()
         /// A lookup has found the directory delegated to another client.
         var isRecalled = false
+        var wasLeased = false
         /// The top directory of the walk that has reached this one, and when it did.
         var walk: (top: InodeID, at: Instant)?
     }
@@ -55,10 +56,14 @@ package struct GrantPolicy: Sendable {
     private static let memory = Interval.seconds(5)
     private static let capacity = 65_536
     private static let mostWalks = 256
+    /// After this many leases for lookups within a step, the next one begins a batch.
+    private static let leasesPerBatch = 6
 
     private var uses: [InodeID: Use] = [:]
     private var walks: [InodeID: Walk] = [:]
     private var lastReturn: Instant?
+    /// The number of directories that lookups have leased one by one since a time.
+    private var singleLeases = (count: 0, since: Instant.zero)
 
     package init() {}
 
@@ -107,6 +112,8 @@ package struct GrantPolicy: Sendable {
         {
             return nil
         }
+        let isBatchDue =
+            singleLeases.count >= Self.leasesPerBatch && now - singleLeases.since < Self.step
         return update(directory, now) { use in
             use.isRecalled = false
             if case .listing = read {
@@ -115,16 +122,21 @@ package struct GrantPolicy: Sendable {
             }
             use.reads += 1
             guard use.reads > 0 else { return nil }
-            return (min(use.reads * Self.namesPerRequest, Limits.heldNames), false)
+            let isWalk = if case .lookup = read { isBatchDue && !use.wasLeased } else { false }
+            return (min(use.reads * Self.namesPerRequest, Limits.heldNames), isWalk)
         }
     }
     /// The first of the leased directories was requested; the others follow it in its walk.
     package mutating func noteLeases(_ directories: [InodeID], now: Instant) {
         guard let first = directories.first else { return }
-        let walk = update(first, now) { use in
+        let (walk, isNew) = update(first, now) { use in
             use.reads = 0
-            return use.walk
+            return (use.walk, !exchange(&use.wasLeased, with: true))
         }
+        if directories.count > 1 || now - singleLeases.since >= Self.step {
+            singleLeases = (0, now)
+        }
+        if isNew, directories.count == 1 { singleLeases.count += 1 }
         guard let top = walk?.top, directories.count > 1 else { return }
         // The walk has left most of its earlier directories behind.
         let recent = walks[top]?.directories.suffix(16) ?? []
@@ -156,10 +168,12 @@ package struct GrantPolicy: Sendable {
 
     /// Counts a change that needs the masters; an urgent one counts twice. Returns the delegations
     /// to request before it, if any.
-    package mutating func delegations(for directory: InodeID, isUrgent: Bool, now: Instant)
+    package mutating func delegations(
+        for directory: InodeID, isUrgent: Bool, endsLeases: Bool = true, now: Instant
+    )
         -> (directories: [InodeID], names: Int)?
     {
-        noteChange(in: directory, now: now)
+        if endsLeases { noteChange(in: directory, now: now) }
         guard directory != .root else { return nil }
         let weight = isUrgent ? 2 : 1
         let (isDue, count, top) = update(directory, now) { use in

@@ -4,7 +4,8 @@
 //   is the next one of a walk                  the walk's window grows; a slow reader's shrinks
 //   follows recent opens in some `WalkOrder`   a walk begins, in the order that explains the most
 //   is a later one of a walk                   the window shrinks by the skipped files
-//   otherwise                                  none; after several, most opens are not examined
+//   otherwise                                  `ScatteredOpens` decides; after several, most opens
+//                                              are not examined for a walk
 //
 // A walk belongs to no process, so `find -exec` and `xargs` count like `tar`. Its window is
 // refilled when it is half empty, which lets the requests leave in batches.
@@ -33,6 +34,7 @@ package struct WalkPredictor: Sendable {
     private static let falseStarts = (count: 2, window: 20)
 
     private var map = WalkMap()
+    private var scattered = ScatteredOpens()
     /// The least recently used walk comes first.
     private var walks: [Walk] = []
     private var opens: [(inode: InodeID, at: Instant)] = []
@@ -53,9 +55,17 @@ package struct WalkPredictor: Sendable {
     /// Records the open of a file with content, and returns the files to fetch now. A file that
     /// `isCached` continues a walk, but begins none.
     package mutating func noteOpen(
-        _ file: WalkPosition, isCached: Bool, now: Instant, _ list: CachedListing
+        _ file: WalkPosition, isCached: Bool, now: Instant, size: CachedSize, _ list: CachedListing
     ) -> [InodeID] {
-        guard map.isListed(file.directory), opens.last?.inode != file.inode else { return [] }
+        follow(file, isCached: isCached, now, list)
+            ?? (isCached ? [] : scattered.noteOpen(file, now: now, size: size, list))
+    }
+
+    /// Returns nil if the file belongs to no walk.
+    private mutating func follow(
+        _ file: WalkPosition, isCached: Bool, _ now: Instant, _ list: CachedListing
+    ) -> [InodeID]? {
+        guard map.isListed(file.directory), opens.last?.inode != file.inode else { return nil }
         if opens.count >= Self.mostWalks * Self.evidence.most { opens.removeFirst() }
         defer { opens.append((file.inode, now)) }
         var walk = walks.lastIndex { $0.predicted.contains { $0.inode == file.inode } }
@@ -68,7 +78,7 @@ package struct WalkPredictor: Sendable {
             walk?.window = (isSlow ? max(2, old.window / 2) : old.window + 2) - 3 * skipped
             walk?.predicted.removeFirst(skipped + 1)
         }
-        guard var walk, walk.window > 0 else { return [] }
+        guard var walk, walk.window > 0 else { return nil }
         walk.window = min(walk.window, Self.largestWindow)
         if walk.window >= Self.falseStarts.window { shortWalks = 0 }
         let files = refill(&walk, now, list)
@@ -79,6 +89,7 @@ package struct WalkPredictor: Sendable {
 
     /// Predicted files were dropped before a program opened them. Their walks end.
     package mutating func noteUnused(_ files: Set<InodeID>, now: Instant) {
+        let files = files.isEmpty ? files : scattered.noteUnused(files)
         guard !files.isEmpty else { return }
         cautiousUntil = now + Self.caution
         walks.removeAll { $0.predicted.contains { files.contains($0.inode) } }
@@ -86,6 +97,7 @@ package struct WalkPredictor: Sendable {
 
     /// Frees memory if no file was opened for a while.
     package mutating func trim(now: Instant) {
+        scattered.trim(now: now)
         guard let last = opens.last, now - last.at > Self.caution else { return }
         (walks, opens) = ([], [])
         map.dropListings()

@@ -120,6 +120,10 @@ package struct WriteBuffer: Sendable {
     package var hasReady: Bool { !ready.isEmpty }
     /// Whether some extent has no answer yet.
     package var hasOpenFlights: Bool { openFlights > 0 }
+    /// Whether every write is in flight or acknowledged.
+    package var isSent: Bool {
+        !isStranded && entries.values.allSatisfy { $0.dirty == nil && $0.flight?.open != nil }
+    }
     /// Whether a crash of the client would lose a write.
     package var hasUnsynced: Bool { oldestUnsynced != .max }
     /// Whether a crash would lose a write for which `close` has returned (K18).

@@ -1,5 +1,5 @@
-// Identifies the process behind a request, for deleted files (V14), the history of changes (H1)
-// and NFS servers (K62).
+// Identifies the process behind a request, for deleted files (V14), the history of changes (H1),
+// NFS servers (K62) and lost links (K65).
 
 package import Base
 import ClientSessions
@@ -36,6 +36,11 @@ package struct CallingProcess: Hashable, Sendable {
     /// Whether that request is from an NFS server, which confirms changes without a sync (K62).
     package static let isServingNFS: @Sendable () -> Bool = {
         current.map { $0.isGanesha || $0.program == kernelServer } ?? false
+    }
+
+    /// Identifies the command that has made that request; nil if the mount cannot see it.
+    package static let currentCommand: @Sendable () -> UInt64? = {
+        current.flatMap { ProcessStatus(of: pid_t(bitPattern: $0.id))?.command }
     }
 
     var isGanesha: Bool { program == Self.ganesha }

@@ -125,7 +125,7 @@ extension FuseOperations {
     /// a directory that the kernel knows under another parent.
     func retain(
         _ found: Attributes, at place: DirectoryNodes.Place?,
-        for request: FuseRequest?
+        for request: FuseRequest?, since mark: ReplyOrder.Mark? = nil
     ) -> fuse_ino_t? {
         guard found.kind == .directory else {
             guard request != nil || order.isCurrent(found.inode) else { return nil }
@@ -134,7 +134,7 @@ extension FuseOperations {
                 found, named: place.map { NamePlace(parent: inode($0.parent), name: $0.name) },
                 invalidates: accessLists.mayBeStale(of: number, found) {
                     cache.isReferenced(found.inode)
-                })
+                }, since: mark)
             return number
         }
         let entry = nodes.withLock { nodes -> (number: fuse_ino_t, wasKnown: Bool)? in

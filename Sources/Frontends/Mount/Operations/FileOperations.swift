@@ -96,6 +96,9 @@ extension FuseOperations {
             // FMODE_EXEC: running a program of a snapshot needs no right to read it.
             let runs = inode.isHistorical && info.pointee.flags & 0o40 != 0
             try require(runs ? .search : options.rights, on: number, request, cancellation)
+            if options.read, !options.truncate, !CallFlags(info.pointee.flags).contains(.direct) {
+                fileSystem.prefetchIfSmall(beforeOpening: inode)
+            }
             let (file, attributes) = try contended.watching(inode) { () throws(FileError) in
                 try fileSystem.open(inode, options: options, cancellation)
             }

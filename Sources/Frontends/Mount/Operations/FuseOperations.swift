@@ -103,10 +103,11 @@ final class FuseOperations: Sendable {
     ) throws(FileError) -> Entry {
         let place = NamePlace(parent: inode(parent), name: name)
         while true {
+            let mark = order.mark
             let (reply, isCurrent) = try fileSystem.lookupName(place.parent, name, cancellation)
             let found = isCurrent ? reply : directories.newest(reply)
             directories.note(found, place.parent, name)
-            let number = retain(found, at: .init(parent, name), for: request) ?? 0
+            let number = retain(found, at: .init(parent, name), for: request, since: mark) ?? 0
             var exists = found.kind == .directory
             defer { if !exists { forget(number, count: 1) } }
             if !exists { exists = try contended.hold(found.inode, named: place, cancellation) }
@@ -151,7 +152,9 @@ final class FuseOperations: Sendable {
             return request.reply(found, stored: found.size, ttl: .zero)
         }
         let found = request.attempt { (cancellation) throws(FileError) in
-            let found = try shown(attributes(number, cancellation), to: request, cancellation)
+            let known = order.discardedAttributes(of: inode(number), maxAge: Self.tick)
+            var found = if let known { known } else { try attributes(number, cancellation) }
+            found = try shown(found, to: request, cancellation)
             return (found, storedBytes(of: found, cancellation))
         }
         if let (found, stored) = found {

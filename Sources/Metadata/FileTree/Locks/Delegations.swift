@@ -39,6 +39,11 @@ package struct Delegations: Sendable {
     mutating func restore(_ holding: Holding) -> Bool { reserved.append(holding) }
 }
 
+extension FileLock {
+    /// Whether its holder can continue it under the delegation of the file's directory.
+    package var isAdoptable: Bool { flavour.isOfApplications || flavour == .overwrite }
+}
+
 extension FileTree {
     package mutating func enableDelegations(_ isEnabled: Bool) { delegations.isEnabled = isEnabled }
 
@@ -123,22 +128,35 @@ extension FileTree {
         guard locks.hasRoom(for: session) else { throw .noLocks }
         return slot
     }
-    private func isDelegable(_ slot: Int) -> Bool {
-        inodes.id(slot) != .root && delegations.isEnabled == true && !hasLocks(in: slot)
+    private func isDelegable(_ slot: Int, adoptedBy session: SessionID? = nil) -> Bool {
+        inodes.id(slot) != .root && delegations.isEnabled == true
+            && !hasLocks(in: slot, adoptedBy: session)
             && !conversions.isNext(inodes.id(slot))
     }
     /// Whether a file in the directory may be locked. The check visits the entries or the locks,
-    /// and gives up if there are too many of both.
-    private func hasLocks(in slot: Int) -> Bool {
+    /// and gives up if there are too many of both. Unless the directory is large, it ignores the
+    /// locks that `session` can continue in its journal (K66).
+    private func hasLocks(in slot: Int, adoptedBy session: SessionID?) -> Bool {
         guard locks.locks.count > locks.directoryCount else { return false }
         guard inodes[slot].size > Limits.heldNames else {
-            return directory(slot).entries.contains { locks.isLocked($0.inode) }
+            return directory(slot).entries.contains { entry in
+                guard locks.isLocked(entry.inode) else { return false }
+                return inodes[known(entry)].kind == .directory
+                    || locks.heldLocks(of: entry.inode).contains {
+                        $0.session != session || !$0.lock.isAdoptable
+                    }
+            }
         }
         guard locks.locks.count <= 4 * Limits.heldNames else { return true }
         let directory = inodes.id(slot)
         return locks.locks.contains {
             $0.lock.inode != directory && home(of: $0.lock.inode) == directory
         }
+    }
+    /// The locks that a session has on the files of a directory that is not large.
+    package func locks(in directory: InodeID, of session: SessionID) -> [FileLock] {
+        inodes(in: directory).filter { locks.isLocked($0) && home(of: $0) == directory }
+            .flatMap(locks.heldLocks).filter { $0.session == session }.map(\.lock)
     }
     /// Whether the directory contains a file whose attributes can change without a recall of its
     /// leases: one that is delegated by itself, or that is being overwritten (K50).
@@ -156,8 +174,9 @@ extension FileTree {
     {
         guard context.rules.has(.fileDelegations) else { throw .notSupported }
         var granted: [InodeID] = []
+        let adopter = context.rules.has(.safeDefaults) ? session : nil
         for directory in directories {
-            guard let slot = try? directorySlot(directory), isDelegable(slot),
+            guard let slot = try? directorySlot(directory), isDelegable(slot, adoptedBy: adopter),
                 obstacle(to: .names(of: directory), of: session) == nil
             else { continue }
             if !locks.isDelegated(directory, to: session) {

@@ -107,6 +107,13 @@ extension FileTree {
         self[slot].size = directory.size
     }
 
+    /// Adds the locks that the session already had on the files of a new delegation.
+    package mutating func take(_ held: [FileLock], for session: SessionID) {
+        for lock in held where knows(lock.inode) {
+            locks.add(HeldLock(session: session, lock: lock))
+        }
+    }
+
     /// The number of a directory's entries that are in this tree.
     package func residentCount(of inode: InodeID) -> Int {
         (try? directorySlot(inode)).map { directory($0).entries.count } ?? 0
@@ -187,6 +194,48 @@ extension FileTree {
         let first = layout.chunks.first { $0.chunk.index == 0 }
         self[slot].place = first?.set.rawValue ?? 0
         self[slot].auxiliary = first?.chunk.version ?? 0
+    }
+
+    /// Applies the effect on one delegated directory of a change that the masters have made: a name
+    /// of a file has left it, or a file with links elsewhere has got one. `directory` is the state
+    /// after the change. Returns false, and changes nothing, if the tree cannot follow.
+    package mutating func mirror(
+        _ change: Change, _ outcome: Outcome, directory: Attributes
+    ) -> Bool {
+        guard let name = change.places.first?.name, let slot = try? directorySlot(directory.inode)
+        else { return false }
+        let place = inodes[slot].auxiliary
+        if case .entry(let file) = outcome {
+            guard find(name, in: slot) == nil, directory.size == inodes[slot].size + 1,
+                file.links > 1
+            else { return false }
+            if let known = inodes.find(file.inode) {
+                // Its record is not current, so it must keep counting links that lie elsewhere.
+                guard home(of: file.inode) == nil, inodes[known].links > 1 else { return false }
+                self[known].links += 1
+                placeLink(known, in: directory.inode)
+            } else {
+                let entry = DirectoryEntry(
+                    cookie: 0, name: name, inode: file.inode, kind: file.kind, attributes: file)
+                let known = KnownName(entry: entry, layout: nil, target: [], extended: [])
+                take(file, known, in: directory.inode)
+            }
+            directories[place].insert(name, file.inode)
+        } else {
+            // A rename between two links of one file keeps both names.
+            guard let entry = find(name, in: slot), directory.size + 1 == inodes[slot].size
+            else { return false }
+            let counts = homes.directories(of: entry.inode)
+            guard counts.allSatisfy({ $0.directory != directory.inode || $0.links == 1 }) else {
+                return false
+            }
+            directories[place].remove(entry)
+            homes.forget(entry.inode, in: directory.inode)
+            if counts.count <= 1 { removeInode(entry.inode) }
+        }
+        self[slot].size = directory.size
+        learn(directory)
+        return true
     }
 
     /// Removes a directory whose delegation was returned, and its files.

@@ -206,6 +206,8 @@ extension FileTree {
     package func leasable(touchedBy change: Change) -> [InodeID] {
         // A new volume changes nothing in the parent of its directory.
         if case .volume(.create(let directory)) = change { return [directory] }
+        // An unlock changes no attributes.
+        if case .unlock = change { return [] }
         guard case .lock(let request, _) = change else { return touched(by: change) }
         let endsLeases =
             request.flavour == .names || request.flavour == .overwrite || request.isFileDelegation

@@ -69,6 +69,7 @@ struct MountServer {
         client.writeBufferGrowth = options.bufferGrowth
         (client.recovery, client.author) = (recovery, CallingProcess.currentAuthor)
         client.callerNeedsCommit = CallingProcess.isServingNFS
+        client.callingProcess = CallingProcess.currentCommand
         memory.masters = target.masters
         client.didLearnMasters = { memory.masters = $0 }
         let fileSystem = try CellOptions.connect(to: target, retryingUntil: end, client)

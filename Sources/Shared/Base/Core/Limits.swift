@@ -294,6 +294,8 @@ package enum Limits {
     package static let repliesPerSession = 512
     /// Names in one readdir reply.
     package static let directoryPage = 1_024
+    /// A file of up to this size is fetched while it is opened. Its lookup returns its layout.
+    package static let smallFile: UInt64 = 128 << 10
 
     // Chunk servers
     /// The interval of a chunk server's reports to the leader.

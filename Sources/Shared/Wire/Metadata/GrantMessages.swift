@@ -10,9 +10,10 @@ package struct LeaseRequest: Hashable, Coded {
     /// The client's number of the request, and the leadership whose leases the client holds.
     package var number: UInt64
     package var leader: UInt64
-    /// The largest directory that the client accepts, in entries.
+    /// The largest directory that the client accepts, in entries; 0 for a lease without entries.
     package var names: UInt32
-    /// The client is walking a tree, and also wants the directories that follow in the walk.
+    /// The client also wants the directories that follow in a walk of the tree. For a lookup, it
+    /// gets only those that need no recall.
     package var isWalk: Bool
 
     package init(

@@ -38,7 +38,9 @@ package struct MetadataRequest: Message {
         switch body {
         case .change(let change): change.needsUpgrade
         case .query(.session(.report(let report))): report.writesBack != nil
-        case .query(.read(.volume(.permissions))), .query(.read(.volume(.hiddenChunks))),
+        case .query(.session(.registered)), .query(.read(.locks)),
+            .query(.read(.volume(.permissions))),
+            .query(.read(.volume(.hiddenChunks))),
             .query(.read(.volume(.parents))), .query(.read(.volume(.verdicts))),
             .query(.read(.volume(.account))),
             .query(.admin(.cell(.keyActivity))), .query(.admin(.cell(.keySecrets))),
@@ -115,6 +117,7 @@ package enum MetadataReply: Message {
     indirect case annotated(Outcome, ReplyNotes)
     case format(UInt16)
     case checksums(NameChecksums)
+    case locks([FileLock])
     indirect case volume(VolumeReply)
     case abandoned(AbandonedFiles)
     indirect case described(DescribeReply)

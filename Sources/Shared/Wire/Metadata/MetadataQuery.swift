@@ -45,6 +45,8 @@ package enum Read: Hashable, Sendable {
     case look([FileEnd])
     /// The first lock of another owner that conflicts with this one.
     case obstacle(to: FileLock)
+    /// The locks that the session has on the files of a directory; at most `Limits.locksPerFile`.
+    case locks(in: InodeID)
     /// The entries after a cookie, for a client that has a lease or a delegation of the directory.
     case content(InodeID, after: UInt64)
     /// The entry with this name and a few that follow it; none if the name is absent.
@@ -67,7 +69,8 @@ package enum Read: Hashable, Sendable {
         case .lookup(let inode, _), .attributes(let inode), .readLink(let inode),
             .readDirectory(let inode, _, _, _), .extendedAttribute(let inode, _),
             .extendedAttributes(let inode), .layout(let inode, _, _), .content(let inode, _),
-            .checksums(let inode, _), .entries(let inode, _), .volume(.chain(let inode, _)):
+            .checksums(let inode, _), .entries(let inode, _), .locks(let inode),
+            .volume(.chain(let inode, _)):
             [inode]
         case .volume(.listings(let directories, _, _)): directories
         case .volume(.hiddenChunks(let files, _)): files
@@ -88,6 +91,8 @@ package enum SessionCall: Hashable, Sendable {
     /// Registers at most `Limits.openFiles` open files with a new leader. With `isAll`, the session
     /// has no further ones.
     case opened([InodeID], isAll: Bool)
+    /// This leadership knows all open files of the session, and no earlier one can add any.
+    case registered(leader: UInt64)
     /// Registers the files that are open for writing with a new leader.
     case writing([InodeID])
     /// Describes names, and may open the last one (K39).

@@ -75,6 +75,7 @@ extension MetadataReply {
             notes.encode(into: &writer)
         case .format(let format): writer.put(tag: 42, format)
         case .checksums(let page): writer.put(tag: 43, page)
+        case .locks(let locks): writer.put(tag: 51, locks)
         case .volume(let reply): writer.put(tag: 44, reply)
         case .abandoned(let files): writer.put(tag: 45, files)
         case .fenced(let version, let reply):
@@ -153,6 +154,7 @@ extension MetadataReply {
             let clients: [WithSupplement<ClientView>] = try reader.get(atMost: Limits.clientPage)
             self = .clients(clients.map(\.value))
         case 50: self = try .spaceReserved(WithSupplement<SpaceReservation>(from: &reader).value)
+        case 51: self = try .locks(reader.get(atMost: Limits.locksPerFile))
         default: throw .invalid(field: "metadata reply", value: UInt64(tag))
         }
     }

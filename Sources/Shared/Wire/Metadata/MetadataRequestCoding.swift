@@ -123,6 +123,7 @@ extension Read {
         case .checksums(let inode, let cookie): writer.put(tag: 41, inode, cookie)
         case .entries(let inode, let name): writer.put(tag: 42, inode, name)
         case .volume(let query): writer.put(tag: 43, query)
+        case .locks(let directory): writer.put(tag: 49, directory)
         }
     }
 
@@ -151,6 +152,7 @@ extension Read {
         case 41: self = try .checksums(reader.get(), after: reader.get())
         case 42: self = try .entries(reader.get(), from: reader.readName())
         case 43: self = try .volume(reader.get())
+        case 49: self = try .locks(in: reader.get())
         default: return nil
         }
     }
@@ -168,6 +170,7 @@ extension SessionCall {
         case .awaitLock(let lock, let interval): writer.put(tag: 20, lock, interval)
         case .wanted(let backlog, let leader): writer.put(tag: 21, backlog, leader)
         case .opened(let inodes, let isAll): writer.put(tag: 25, inodes, isAll)
+        case .registered(let leader): writer.put(tag: 48, leader)
         case .unshare(let inodes, let number): writer.put(tag: 27, inodes, number)
         case .permits(let chunks): writer.put(tag: 31, chunks)
         case .report(let report) where report.writesBack == nil: writer.put(tag: 33, report)
@@ -208,6 +211,7 @@ extension SessionCall {
         case 44: self = try .abandoned(since: reader.get())
         case 46: self = .describe(try DescribeRequest(from: &reader))
         case 47: self = try .report(WithSupplement<ClientReport>(from: &reader).value)
+        case 48: self = try .registered(leader: reader.get())
         default: return nil
         }
     }

@@ -12,7 +12,7 @@ package enum RequestNames {
         "look", "clients", "content", "opened", "share", "unshare", "facts", "events", "keys",
         "permits", "cell", "report", "openForWriting", "writing", "flushed", "lease",
         "downgrade", "withdraw", "format", "checksums", "entries", "volume", "abandoned", "resolve",
-        "describe",
+        "describe", "", "registered", "locks",
     ]
     package static let changes = [
         "", "create", "link", "unlink", "removeDirectory", "rename", "setAttributes", "truncate",
@@ -45,7 +45,8 @@ package enum RequestNames {
             guard tag == MetadataRequest.changeTag || tag == MetadataRequest.authoredTag,
                 var found = tags.first
             else {
-                return tag < queries.count ? 4 + Int(tag) : 0
+                // A report with a supplement has a tag of its own.
+                return tag < queries.count ? 4 + Int(tag == 47 ? 33 : tag) : 0
             }
             if found == Change.removerTag {
                 var reader = ByteReader(tags.dropFirst())

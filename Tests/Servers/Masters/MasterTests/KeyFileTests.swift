@@ -129,7 +129,7 @@ private final class PrivateFile {
 private let others = [
     "they concern only the client's own session": """
     openSession renewSession closeSession releaseOrphans succeed unlock reserve close opened \
-    writing wanted flushed unshare downgrade withdraw report
+    writing wanted flushed unshare downgrade withdraw report registered locks
     """,
     "they tell nothing about a file": "sets statistics format masters keys",
     "the scenario `users` and `KeyTests` check their items": "journal delegate access abandoned",

@@ -337,10 +337,14 @@ extension Leader {
         {
             return .volume(.overlay(attributes, layout, chain))
         }
-        guard let parent = change.directory, outcome.isSuccess else { return .outcome(outcome) }
+        let parent =
+            if case .rename(let source, _, _, _, _, _, _, _) = change { source } else {
+                change.directory
+            }
+        guard let parent, outcome.isSuccess else { return .outcome(outcome) }
         var notes = ReplyNotes()
         // Read the current metadata, because a resent request's cached outcome may be outdated.
-        if context.metadata.tree.delegation(over: parent) == nil,
+        if context.metadata.tree.delegation(over: parent)?.holder ?? session == session,
             context.metadata.reaches(parent, session)
         {
             notes.parent = try? context.metadata.tree.attributes(of: parent)

@@ -80,6 +80,7 @@ extension Leader {
         case .wanted where silent.contains(session): return .outcome(.retry)
         case .close(let file): sharing.close(file, by: session)
         case .opened(let files, let isAll): sharing.reopen(files, isAll: isAll, by: session)
+        case .registered(let term): sharing.confirmOpenFiles(of: session, term: term)
         case .writing(let files):
             for file in files { sharing.addWriter(session, to: file, context) }
         case .flushed(let files): sharing.confirmFlush(of: files, by: session)
@@ -209,7 +210,7 @@ extension Leader {
         guard let conflict else {
             guard let found else { return .outcome(outcome) }
             sharing.noteLookup(of: found, by: session, now: context.now)
-            return .outcome(.entry(found))
+            return .outcome(entry(found, for: request, context))
         }
         // The lookup of a delegated directory must not wait for the recall, because the caller's
         // kernel locks the parent directory meanwhile.
@@ -219,6 +220,17 @@ extension Leader {
         }
         requests.hold(request, hold, &context)
         return nil
+    }
+
+    /// A small file comes with its layout, so that the client can fetch it while it opens it (K29).
+    private func entry(_ found: Attributes, for request: ClientRequest, _ context: MasterContext)
+        -> Outcome
+    {
+        guard found.kind == .file, (1...Limits.smallFile).contains(found.size), context.isUpgraded,
+            let layout = try? context.metadata.tree.layout(found.inode, first: 0, count: 1),
+            !layout.isLayered, !context.isOutdated(request.address.peer)
+        else { return .entry(found) }
+        return .opened(found, supervisor.cluster.servers.locate(layout, context))
     }
 
     /// Answers a `describe` query once no other client has a delegation of what it describes (K39).

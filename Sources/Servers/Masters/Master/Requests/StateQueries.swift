@@ -38,6 +38,10 @@ extension MasterState {
         case .obstacle(let lock):
             return .outcome(
                 tree.obstacle(to: lock, of: session).map { .held($0.session, $0.lock) } ?? .done)
+        case .locks(let directory):
+            let locks = tree.locks(in: directory, of: session)
+            guard locks.count <= Limits.locksPerFile else { throw .noLocks }
+            return .locks(locks)
         case .format: return .format(format)
         default: throw .invalid
         }

@@ -281,6 +281,7 @@ extension Read {
         case .volume(.chain(let file, _)) where file.isHistorical: .read
         case .content, .entries: [.read, .search]
         case .attributes, .readLink, .extendedAttribute, .extendedAttributes, .layout, .obstacle,
+            .locks,
             .look, .sets, .statistics, .masters, .keys, .format, .volume:
             []
         }
@@ -293,7 +294,8 @@ extension SessionCall {
         case .lease(let lease): lease.name.isEmpty ? .read : .search
         // `describe` checks each directory of a path.
         case .describe(let request): request.scope == .entries ? [.read, .search] : []
-        case .open, .openForWriting, .close, .opened, .writing, .wanted, .flushed, .awaitLock,
+        case .open, .openForWriting, .close, .opened, .registered, .writing, .wanted, .flushed,
+            .awaitLock,
             .unshare, .downgrade, .withdraw, .permits, .report, .abandoned:
             []
         }

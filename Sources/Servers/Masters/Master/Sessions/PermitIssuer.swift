@@ -66,13 +66,8 @@ struct PermitIssuer: Sendable {
         let placed = (change?.placedFiles ?? []).compactMap {
             context.metadata.tree.placement(of: $0, by: session)
         }
-        // The creation of such a file records its permit in the ledger, under the file's volume.
-        let permits =
-            issue(for: (named + begun).map(\.chunk), key, session, writers, context)
-            + placed.prefix(max(0, Permit.most - named.count - begun.count)).map {
-                let layer = ChunkLayer(top: $0, truncation: $0.chunk.version)
-                return sign(.write, on: layer, key, session, context)
-            }
+        let chunks = (named + begun + placed).map(\.chunk)
+        let permits = issue(for: chunks, key, session, writers, context)
         return permits.isEmpty ? reply : .permitted(permits, reply)
     }
 
@@ -83,6 +78,13 @@ struct PermitIssuer: Sendable {
         -> [Permit]
     {
         chunks.prefix(Permit.most).compactMap { chunk in
+            // The creation of a placed file records its permit in the ledger, under its volume.
+            if let place = context.metadata.tree.placement(of: chunk.inode, by: session),
+                place.chunk == chunk
+            {
+                let layer = ChunkLayer(top: place, truncation: chunk.version)
+                return sign(.write, on: layer, key, session, context)
+            }
             guard
                 let layout = try? context.metadata.tree.layout(
                     chunk.inode, first: chunk.index, count: 1),

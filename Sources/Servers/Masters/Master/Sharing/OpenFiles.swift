@@ -1,7 +1,7 @@
 // Counts how often each session has each file open (K13).
 //
-// After an election, each older session registers its files again. Until it has done so and a
-// session term has passed, it may have any file open: a reply of the old leader may be in flight.
+// After an election, each older session registers its files again. It may have any file open until
+// it confirms that no reply of the old leader is in flight, or a session term has passed.
 
 import Base
 
@@ -50,6 +50,10 @@ struct OpenFiles: Sendable {
             open(inode, by: session)
         }
         if isAll { registered.insert(session) }
+    }
+
+    mutating func confirm(_ session: SessionID) {
+        if registered.remove(session) != nil { older.removeAll { $0 == session } }
     }
 
     mutating func open(_ inode: InodeID, by session: SessionID) {

@@ -157,6 +157,10 @@ struct Sharing: Sendable {
         files.reopen(inodes, isAll: isAll, of: session)
     }
 
+    mutating func confirmOpenFiles(of session: SessionID, term: UInt64) {
+        if term == leases.term { files.confirm(session) }
+    }
+
     mutating func close(_ file: InodeID, by session: SessionID) {
         files.close(file, by: session)
         if !files.holders(of: file).contains(session) { writers.remove(session, from: file) }

@@ -24,7 +24,8 @@ extension Sharing {
     {
         let (session, first, tree) = (queued.session, lease.directory, context.metadata.tree)
         guard lease.leader == leases.term, context.metadata.mayRead(first, session),
-            let size = try? tree.attributes(ofShared: first).size, size <= lease.names,
+            let size = try? tree.attributes(ofShared: first).size,
+            size <= lease.names || lease.names == 0,
             !leasePauses.isPaused(first, now: context.now)
         else { return nil }
         var conflict = recall(tree.foreignDelegation(over: [first], of: session), context)
@@ -32,7 +33,7 @@ extension Sharing {
             conflict = recall(tree.foreignDelegation(over: [file], of: session), context)
         }
         let walk = lease.isWalk ? walk(from: first, for: session, context) : []
-        for (directory, isBelow) in walk {
+        for (directory, isBelow) in walk where lease.name.isEmpty {
             let found = recall(tree.foreignDelegation(over: [directory], of: session), context)
             // Wait at most once for the recall of a descendant, and never for that of a sibling.
             if isBelow, queued.request.parkedUntil == nil { conflict = conflict ?? found }
@@ -91,7 +92,11 @@ extension Sharing {
             metadata.tree.isLeasable($0) && metadata.mayRead($0, session)
         }
         if current.first != queued.leases.first { current = [] }
-        let grants = DirectoryGrant.all(of: current, for: session, metadata).enumerated()
+        let isBare =
+            if case .session(.lease(let lease)) = queued.query { lease.names == 0 } else { false }
+        let grants = DirectoryGrant.all(
+            of: current, after: isBare ? .max : 0, for: session, metadata
+        ).enumerated()
             .filter { $0 == 0 || $1.content.atEnd }.map(\.1)
         let granted = Set(grants.map(\.attributes.inode))
         for directory in queued.leases where !granted.contains(directory) {
@@ -183,9 +188,11 @@ extension Sharing {
     }
 
     /// Whether the directory can be delegated. `names` limits its number of entries. A large
-    /// directory may have more, because only checksums of its names are sent.
+    /// directory may have more, because only checksums of its names are sent. With `mayBeOpen`, the
+    /// session itself may have files open in a directory that is not large (K66).
     private func isDelegable(
-        _ directory: InodeID, to session: SessionID, names: Int, _ context: MasterContext
+        _ directory: InodeID, to session: SessionID, names: Int, mayBeOpen: Bool = false,
+        _ context: MasterContext
     )
         -> Bool
     {
@@ -197,7 +204,9 @@ extension Sharing {
             tree.foreignDelegation(over: [directory], of: session) == nil
         else { return false }
         if size <= Limits.heldNames {
-            return !tree.inodes(in: directory).contains(where: files.isOpen)
+            return tree.inodes(in: directory).allSatisfy { file in
+                !files.isOpen(file) || mayBeOpen && files.holders(of: file) == [session]
+            }
         }
         return !files.mayContain(atMost: 4 * Limits.heldNames) { tree.home(of: $0) == directory }
     }
@@ -211,7 +220,7 @@ extension Sharing {
     {
         guard let first = wanted.first, knowsLeases(now: context.now),
             context.metadata.mayRead(first, session),
-            isDelegable(first, to: session, names: names, context)
+            isDelegable(first, to: session, names: names, mayBeOpen: context.isUpgraded, context)
         else { return [] }
         var budget = Limits.grantedNames
         return [first]
@@ -251,8 +260,12 @@ extension DirectoryGrant {
     fileprivate static let contentBytes = 640 << 10
     private static let setBytes = 64 << 10
 
-    /// Builds a grant for each directory. Once the reply is full, further grants have no entries.
-    static func all(of directories: [InodeID], for session: SessionID, _ metadata: MasterState)
+    /// Builds a grant for each directory, with the entries after a cookie. Once the reply is full,
+    /// further grants have none.
+    static func all(
+        of directories: [InodeID], after cookie: UInt64 = 0, for session: SessionID,
+        _ metadata: MasterState
+    )
         -> [Self]
     {
         var room = contentBytes
@@ -260,7 +273,7 @@ extension DirectoryGrant {
             guard let attributes = try? metadata.tree.attributes(of: directory) else { return nil }
             var content = DirectoryContent(names: [], atEnd: false, nextCookie: 0, extended: [])
             if room > 0, attributes.size <= Limits.heldNames, metadata.mayRead(directory, session),
-                let page = try? metadata.tree.content(of: directory, after: 0)
+                let page = try? metadata.tree.content(of: directory, after: cookie)
             {
                 room -= page.weight
                 if room >= 0 { content = page }
