@@ -50,10 +50,7 @@ package enum StreamRecord: Hashable, Coded {
         case .location(let inode, let place): writer.put(tag: 2, inode, place)
         case .inode(let image, let hasNewContent): writer.put(tag: 3, image, hasNewContent)
         case .name(let change): writer.put(tag: 4, change)
-        case .data(let inode, let offset, let bytes):
-            // The generic `put` would convert the array byte by byte.
-            writer.put(tag: 5, inode, offset)
-            writer.writeBytes(bytes)
+        case .data(let inode, let offset, let bytes): writer.put(tag: 5, inode, offset, bytes)
         case .hole(let inode, let offset, let length): writer.put(tag: 6, inode, offset, length)
         }
     }

@@ -100,14 +100,16 @@ extension Optional: Coded where Wrapped: Coded {
 /// Every element takes at least one byte, so the remaining bytes bound the count.
 extension Array: Coded where Element: Coded {
     package func encode(into writer: inout ByteWriter) {
-        if Element.self == UInt8.self, let bytes = self as? [UInt8] {
-            return writer.writeBytes(bytes)
+        // In unspecialized code, `as?` would convert the array byte by byte.
+        if Element.self == UInt8.self {
+            return writer.writeBytes(unsafeBitCast(self, to: [UInt8].self))
         }
         writer.writeList(self) { $1.encode(into: &$0) }
     }
     package init(from reader: inout ByteReader) throws(DecodeError) {
         if Element.self == UInt8.self {
-            self = [UInt8](try reader.readBytes(bound: reader.remaining)) as? Self ?? []
+            let bytes = [UInt8](try reader.readBytes(bound: reader.remaining))
+            self = unsafeBitCast(bytes, to: Self.self)
         } else {
             self = try reader.readList(bound: reader.remaining, Element.init(from:))
         }
