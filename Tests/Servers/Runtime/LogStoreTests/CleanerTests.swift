@@ -323,9 +323,12 @@ struct Blocks {
         var blocks = Blocks(segment: 64 << 10, capacity: 4 << 20)
         blocks.run.disk.refusesCheckpoints = true
         var random = SeededRandom(seed: 3)
-        // Nothing is recycled, so in the end they wait in vain.
+        // Nothing is recycled, so the room runs out.
         while blocks.write(random.below(200)), blocks.number.rawValue < 5_000 {}
-        #expect(blocks.run.failure == nil && blocks.run.disk.refused > 2)
+        #expect(blocks.run.failure == nil && blocks.run.disk.refused > 0)
+        // Writers must get an error, and the records that are already numbered must fit.
+        #expect(blocks.run.store.fill == .full)
+        #expect(blocks.run.store.takesNumbered(data: Blocks.payload))
         blocks.run.disk.refusesCheckpoints = false
         try blocks.drop(1)
         blocks.run.now = blocks.run.now + .seconds(2)

@@ -48,6 +48,8 @@ struct CheckpointState: Sendable {
     var writer: CheckpointWriter?
     /// The last checkpoint failed for lack of space. The next one waits until `wake`.
     var isRefused = false
+    /// The same until one succeeds. No segment can be recycled meanwhile.
+    var lacksSpace = false
     var wake = Instant(nanoseconds: .max)
     // Startup
     var waiting = 0
@@ -114,7 +116,7 @@ extension DiskStore {
                 guard why == .noSpace else {
                     return fail(.disk(.checkpoint(checkpoints.writer?.file ?? 0), why))
                 }
-                checkpoints.isRefused = true
+                (checkpoints.isRefused, checkpoints.lacksSpace) = (true, true)
                 if purpose == .create { checkpoints.files.removeLast() }
             }
             if purpose == .sync, !checkpoints.isRefused {
@@ -399,6 +401,7 @@ extension DiskStore {
     private mutating func checkpointDone() -> [StoreOutput] {
         guard let writer = checkpoints.writer else { return [] }
         checkpoints.writer = nil
+        checkpoints.lacksSpace = false
         checkpoints.position = writer.position
         checkpoints.size = writer.size
         checkpoints.nextFile = 1 - writer.file

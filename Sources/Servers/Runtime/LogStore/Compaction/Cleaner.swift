@@ -69,7 +69,7 @@ struct Cleaner: Sendable {
     var wake = Instant(nanoseconds: .max)
     /// The generations of victims that could not be emptied. They are skipped until a checkpoint.
     var passed: [UInt64] = []
-    /// There is nothing to clean, and no checkpoint would change that.
+    /// There is nothing to clean and no checkpoint would change that, or no checkpoint has space.
     var isStuck = false
     /// No segment before the newest checkpoint is worth cleaning.
     var isHungry = false

@@ -22,7 +22,9 @@ extension DiskStore {
                 guard cleaner.moving == 0 else { return [] }
                 finish(victim)
             }
-            cleaner.isStuck = false
+            // Without a checkpoint, cleaning would only use up the room that remains.
+            cleaner.isStuck = checkpoints.lacksSpace
+            if cleaner.isStuck { return [] }
             let room = log.room
             var lacksRoom = false
             if room < cleaningStart { lacksRoom = room + idleBytes() < cleaningStart }
