@@ -60,6 +60,14 @@ extension OpenInode {
     package var isKernelCurrent: Bool { inspect { $0.pages.order.isCurrent } }
     /// The next invalidation must cover a change that the attributes do not show.
     package func outdateKernel() { note { $0.pages.order.noteChange() } }
+    /// An append has ended beyond the kernel's size. The next invalidation must install the true
+    /// size, because it voids the reply that would show it.
+    package func outdateKernelSize() {
+        note { state in
+            state.pages.order.noteGrowth()
+            state.pages.order.noteChange()
+        }
+    }
 
     /// Begins an invalidation if one is due. Returns the size for `KernelNotifier.dropPages`.
     package func beginDueInvalidation() -> UInt64? { note { $0.pages.order.begin(size: $0.size) } }

@@ -193,6 +193,7 @@ package final class KernelFiles: Sendable {
             let (count, start) = try client.editor.writeSome(
                 file, at: offset, bytes, appends: flags.contains(.append), isMapped: isMapped,
                 cancellation)
+            if start > offset { file.node.outdateKernelSize() }
             if !isMapped { try client.storeIfNearlyFull(file, at: start, cancellation) }
             if handle.isDirect {
                 // With direct I/O, the kernel neither syncs nor invalidates the pages of readers.

@@ -91,8 +91,8 @@ private final class Reader {
         let reader = try Reader(overwrites: [
             block + 4_000..<block + 9_000, block + 8_190..<block + 8_200,
         ])
-        for index in [3, 1, 2, 0] { try reader.expect(at: block + index * page) }
-        #expect(reader.pageReplies == [page, 2 * page + 2, page + 808 + 8, page + 96])
+        for index in [1, 3, 0, 2] { try reader.expect(at: block + index * page) }
+        #expect(reader.pageReplies == [2 * page + 2, page, page + 96, page + 808 + 8])
         try reader.client.write(reader.file, [1, 2, 3], at: block + 8_191)
         reader.model.replaceSubrange(block + 8_191..<block + 8_194, with: [1, 2, 3])
         for index in [2, 1] { try reader.expect(at: block + index * page) }

@@ -105,6 +105,27 @@ import Wire
         #expect(order.hasUnstableSize(try open()))
     }
 
+    @Test("An invalidation installs the size after an append that the kernel has misplaced")
+    func misplacedAppend() throws {
+        let cell = try FakeCell()
+        let (one, two, kernel) = (try cell.client(), try cell.client(), FakeKernel())
+        defer { for client in [one, two] { client.close() } }
+        let (mounted, written) = (KernelFiles(two, kernel), try one.make("a"))
+        try one.write(written, [1, 2, 3], at: 0)
+        try one.flush(written)
+        let options = OpenOptions(read: true, write: true, append: true)
+        let file = try two.open(written.inode, options: options).0
+        let handle = mounted.add(file, [], isEmptied: false, mapsDirectHandles: true, request: 1)
+        defer { mounted.release(file.number) }
+        _ = try [UInt8](repeating: 4, count: 1).withUnsafeBytes { bytes in
+            try mounted.write(handle, at: 2, bytes, .append, Cancellation()) {
+                () throws(FileError) in
+            }
+        }
+        mounted.order.invalidateNow(file)
+        #expect(kernel.take().last == .size(4))
+    }
+
     @Test("Discarded attributes answer the next request, unless newer ones may exist")
     func discarded() throws {
         let cell = try FakeCell()
