@@ -93,7 +93,7 @@ package final class Recalls: Sendable {
             files.use(of: inode)?.hasWriter != true
         else { return }
         held.recall([inode])
-        releaseAppendRight(inode, ifStalled: briefDeadline)
+        fileReleaser.releaseAppendRights([inode], isStalled(inode) ? briefDeadline : nextDeadline)
     }
 
     /// Releases locks on one file, after the writes under them.
@@ -173,7 +173,10 @@ package final class Recalls: Sendable {
             guard !leaving.isEmpty else { continue }
             let brief = briefDeadline
             grants.leases.pausing {
-                for inode in leaving { releaseAppendRight(inode, ifStalled: brief) }
+                let stalled = leaving.filter(isStalled)
+                fileReleaser.releaseAppendRights(
+                    leaving.filter { !stalled.contains($0) }, nextDeadline)
+                for inode in stalled { fileReleaser.releaseAppendRights([inode], brief) }
             }
         }
     }
@@ -226,9 +229,5 @@ package final class Recalls: Sendable {
         // A closed file must not count as being written, or it could not be cloned (V34).
         files.dropClosed(flushed, isUrgent: true)
         try? metadata.ask(.notice(.flushed(flushed)), in: session, Deadline(Limits.requestTimeout))
-    }
-
-    private func releaseAppendRight(_ inode: InodeID, ifStalled brief: Deadline) {
-        fileReleaser.releaseAppendRights([inode], isStalled(inode) ? brief : nextDeadline)
     }
 }
