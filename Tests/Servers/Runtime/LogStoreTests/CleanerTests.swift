@@ -339,6 +339,20 @@ struct Blocks {
         #expect(blocks.wrong() == nil)
     }
 
+    @Test("On a full file system, the cleaner leaves room for numbered records", arguments: 0..<8)
+    func failingCheckpoints(seed: Int) throws {
+        var blocks = Blocks(segment: 64 << 10, capacity: 4 << 20)
+        var random = SeededRandom(seed: UInt64(seed))
+        for block in 0..<300 { try blocks.mustWrite(block) }
+        blocks.run.disk.refusesSegments = true
+        for _ in 0..<20 * seed { _ = blocks.write(random.below(300)) }
+        blocks.run.disk.refusesCheckpoints = true
+        while blocks.write(random.below(300)), blocks.number.rawValue < 5_000 {}
+        blocks.run.settle()
+        #expect(blocks.run.store.fill == .full && blocks.wrong() == nil)
+        #expect(blocks.run.store.takesNumbered(data: Blocks.payload))
+    }
+
     @Test("A new disk of fewer than six segments is refused, with the size that it needs")
     func tooSmall() {
         var disk = TestDisk()

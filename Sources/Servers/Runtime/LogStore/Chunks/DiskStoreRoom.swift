@@ -157,7 +157,10 @@ extension DiskStore {
     /// the record waits for the cleaner. The margin is smaller while the cleaner is stuck.
     package func takesNumbered(data bytes: Int) -> Bool {
         let kept: UInt64
-        if bytes > 0 {
+        if checkpoints.lacksSpace {
+            // The cleaner has stopped, and has left half a segment.
+            kept = bytes > 0 ? segmentBytes / 8 : 0
+        } else if bytes > 0 {
             kept = cleaner.isStuck ? segmentBytes : 2 * segmentBytes
         } else {
             kept = cleaner.isStuck ? 0 : segmentBytes / 2

@@ -111,7 +111,8 @@ extension DiskStore {
         if cleaner.restsAt == cleaner.report.appended { return [] }
         let isUrgent = log.room < urgentRoom
         let least = isUrgent ? max(size / 64, paddingBytes) : max(size / 8, 2 * paddingBytes)
-        let room = Int(log.room)
+        // On a full file system, the checkpoint that frees the victim may fail.
+        let room = Int(log.room) - (log.retryAt == nil ? 0 : size / 2)
         let end = min(log.position.generation, checkpoints.position?.generation ?? 0)
         let segments = log.segments
         var best: [(segment: LogSegment, score: Int)] = []
