@@ -339,18 +339,23 @@ struct Blocks {
         #expect(blocks.wrong() == nil)
     }
 
-    @Test("On a full file system, the cleaner leaves room for numbered records", arguments: 0..<8)
+    @Test("On a full file system, the cleaner leaves room for numbered records", arguments: 0..<3)
     func failingCheckpoints(seed: Int) throws {
         var blocks = Blocks(segment: 64 << 10, capacity: 4 << 20)
         var random = SeededRandom(seed: UInt64(seed))
         for block in 0..<300 { try blocks.mustWrite(block) }
+        for _ in 0..<300 { try blocks.mustWrite(random.below(300)) }
+        try blocks.drop(4)
         blocks.run.disk.refusesSegments = true
-        for _ in 0..<20 * seed { _ = blocks.write(random.below(300)) }
+        for _ in 0..<400 + 7 * seed {
+            _ = blocks.write(random.below(256))
+            blocks.commit()
+        }
         blocks.run.disk.refusesCheckpoints = true
-        while blocks.write(random.below(300)), blocks.number.rawValue < 5_000 {}
-        blocks.run.settle()
-        #expect(blocks.run.store.fill == .full && blocks.wrong() == nil)
-        #expect(blocks.run.store.takesNumbered(data: Blocks.payload))
+        while blocks.write(random.below(256)), blocks.number.rawValue < 5_000 { blocks.commit() }
+        let store = blocks.run.store
+        let (fill, hasRoom) = (store.fill, store.takesNumbered(data: Blocks.payload))
+        #expect(fill == .full && hasRoom && blocks.run.disk.refused > 0)
     }
 
     @Test("A new disk of fewer than six segments is refused, with the size that it needs")

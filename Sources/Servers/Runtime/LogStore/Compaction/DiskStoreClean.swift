@@ -34,6 +34,7 @@ extension DiskStore {
                 cleaner.scan = nil
                 return []
             }
+            if awaitsCheckpoint() { return [] }
             if let next = cleaner.queue.popLast() {
                 if book.isIdle(next.segment.number) { continue }
                 cleaner.victim = next.segment
@@ -61,6 +62,13 @@ extension DiskStore {
                 cleaner.scan = (victims, scan(victims.map(\.number)))
             }
         }
+    }
+
+    /// On a full file system, the checkpoint that frees the earlier victims may fail. The next one
+    /// must then not have taken the last half segment, which numbered records need.
+    private mutating func awaitsCheckpoint() -> Bool {
+        let size = UInt64(log.superblock?.segmentSize ?? 0)
+        return log.retryAt != nil && log.room < size * 3 / 2 && idleBytes() > 0
     }
 
     private mutating func finish(_ victim: LogSegment) {
@@ -111,8 +119,7 @@ extension DiskStore {
         if cleaner.restsAt == cleaner.report.appended { return [] }
         let isUrgent = log.room < urgentRoom
         let least = isUrgent ? max(size / 64, paddingBytes) : max(size / 8, 2 * paddingBytes)
-        // On a full file system, the checkpoint that frees the victim may fail.
-        let room = Int(log.room) - (log.retryAt == nil ? 0 : size / 2)
+        let room = Int(log.room)
         let end = min(log.position.generation, checkpoints.position?.generation ?? 0)
         let segments = log.segments
         var best: [(segment: LogSegment, score: Int)] = []
