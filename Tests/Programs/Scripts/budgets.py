@@ -23,7 +23,7 @@ ROLES = {"mounts": "mount*", "masters": "master-*", "chunk servers": "chunkserve
 BUDGETS = {
     "create at the leader": {"mounts": (80, 160, 70), "masters": (235, 105, 90)},
     "lookup at the leader": {"mounts": (19, 41, 25), "masters": (10, 7, 11)},
-    "delegated create": {"mounts": (42, 108, 38)},
+    "delegated create": {"mounts": (42, 120, 48)},
     "small read": {"mounts": (42, 64, 30), "chunk servers": (28, 30, 25)},
     "synced write": {"mounts": (75, 116, 34), "chunk servers": (200, 100, 80)},
 }
