@@ -313,7 +313,8 @@ final class RestartsScenario: StoryScenario, Scenario, @unchecked Sendable {
         replaceProcess()
         let finish = Change.succeed(.finish)
         mount.server.program.process.losesRequest = { frame in
-            (try? MetadataRequest(frame))?.body == .change(finish)
+            // A follower would forward the request.
+            frame.kind == .relayRequest || (try? MetadataRequest(frame))?.body == .change(finish)
         }
         wait(Self.second)
         perform(observer) { try $0.files.unlink(.root, Program.name(4)) }
