@@ -23,7 +23,7 @@ package final class UnconfirmedLinks: Sendable {
         /// The processes that have not been told of their loss, oldest first.
         var lost: [(process: Process, record: RecoveryLog.Entry)] = []
     }
-    /// Most of these processes have long ended.
+    /// The most losses that are kept. The oldest is dropped first.
     private static let mostLost = 4_096
 
     private let recovery: RecoveryLog?

@@ -6,7 +6,7 @@ import ClientPure
 import ClientSessions
 
 struct WriteState {
-    /// How far the data of a closed file has come that precedes the journal (K63).
+    /// The state of a closed file's data for which the journal waits (K63).
     enum Precedence { case inFlight, stored }
 
     /// The attempts to move one chunk. Their pauses add up to about four seconds.

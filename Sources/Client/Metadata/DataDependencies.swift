@@ -34,7 +34,7 @@ extension Grants {
         delegations.withCore(in: session) { $0.endDependency(on: file, isStored: isStored) }
         delegations.wake()
     }
-    /// Lets them follow because no change has relied on the dependency.
+    /// Lets the later changes follow, because none has relied on the dependency.
     package func cancelDependency(on file: InodeID, in session: ClientSession) {
         delegations.withCore(in: session) { $0.cancelDependency(on: file) }
         delegations.wake()

@@ -66,7 +66,7 @@ struct ScatteredOpens: Sendable {
         return files.subtracting(predicted)
     }
 
-    /// Frees the memory of directories that are no longer read.
+    /// Removes the directories whose first open is older than `horizon`.
     mutating func trim(now: Instant) {
         directories = directories.filter { now - $0.value.since < Self.horizon }
         if directories.isEmpty { credit = max(credit, Self.credits.first) }

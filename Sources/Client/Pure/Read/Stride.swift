@@ -1,7 +1,7 @@
 // Which bytes to fetch ahead of a reader that skips a constant distance, or reads backwards.
 //
-// Two like steps in a row begin a stride. Its window doubles with each further one. All short steps
-// backwards are alike, because together they need every block.
+// Two equal steps in a row begin a stride, and each further step doubles its window. All short
+// steps backwards count as equal, because together they need every block.
 
 import Base
 

@@ -48,7 +48,7 @@ struct CheckpointState: Sendable {
     var writer: CheckpointWriter?
     /// The last checkpoint failed for lack of space. The next one waits until `wake`.
     var isRefused = false
-    /// The same until one succeeds. No segment can be recycled meanwhile.
+    /// No checkpoint has succeeded since one lacked space, so no segment can be recycled.
     var lacksSpace = false
     var wake = Instant(nanoseconds: .max)
     // Startup
