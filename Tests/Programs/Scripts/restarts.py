@@ -145,6 +145,8 @@ def refusals():
         assert "missing.key" in mount.restart("-o", "key=missing.key", status=1)
         assert "is not the mount's key" in mount.restart("--key", key, status=1)
         late = Command("mount", "--restart", mount.path, "--deadline", "5")
+        # The overwrite would wait for the closed copy of the key (K19).
+        martlet("sync", mount.path)
         with stopped("chunkserver"):
             os.pwrite(file, b"new", 0)
             assert "before the deadline" in late.run(status=1)
