@@ -271,7 +271,8 @@ package final class OpenTable: Sendable {
             }
         }
         if isAdopted {
-            metadata.grants.closeAdopted(node.inode, isRetained: references.isRetained(node.inode))
+            metadata.grants.endAdoption(
+                of: node.inode, isRetained: references.isRetained(node.inode))
         }
         for _ in 0..<opens { metadata.close(node.inode, in: node.session, isUrgent: isUrgent) }
     }

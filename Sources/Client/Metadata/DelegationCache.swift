@@ -404,12 +404,14 @@ final class DelegationCache: Sendable {
     }
 
     /// Returns whether the close has deleted the file.
-    func closeFile(_ inode: InodeID, isAdopted: Bool = false, isRetained: Bool) -> Bool {
+    func closeFile(_ inode: InodeID, isRetained: Bool) -> Bool {
         guard isEnabled else { return false }
         defer { wake() }
-        return state.withLock {
-            $0.core.closeFile(inode, isAdopted: isAdopted, isRetained: isRetained)
-        }
+        return state.withLock { $0.core.closeFile(inode, isRetained: isRetained) }
+    }
+    func endAdoption(of file: InodeID, isRetained: Bool) {
+        state.withLock { $0.core.endAdoption(of: file, isRetained: isRetained) }
+        wake()
     }
 
     /// Releases removed files. Returns those that only the masters can release.

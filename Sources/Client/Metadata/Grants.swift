@@ -78,8 +78,8 @@ package final class Grants: Sendable {
     package func isUnusedOrphan(_ inode: InodeID) -> Bool { inspect { $0.isUnusedOrphan(inode) } }
 
     /// A file that was open before its delegation has left the table (K66).
-    package func closeAdopted(_ file: InodeID, isRetained: Bool) {
-        _ = delegations.closeFile(file, isAdopted: true, isRetained: isRetained)
+    package func endAdoption(of file: InodeID, isRetained: Bool) {
+        delegations.endAdoption(of: file, isRetained: isRetained)
     }
 
     /// Whether names have recently moved from a file's delegated directory to a shared one (K64).

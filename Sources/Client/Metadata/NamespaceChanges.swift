@@ -57,14 +57,15 @@ extension Namespace {
         if let (attributes, layout) = try delegations.ask({ $0.openFile(inode, now: $1) }) {
             return use(FileVersion(attributes, layout, session, epoch: epoch), .delegation)
         }
-        let leased = try metadata.opens.during { () throws(FileError) -> Handle? in
-            guard !forWriting, let (session, attributes, layout) = grants.leases.open(inode) else {
-                return nil
+        if !forWriting {
+            let leased = try metadata.opens.during { () throws(FileError) -> Handle? in
+                grants.leases.open(inode).map { session, attributes, layout in
+                    let version = FileVersion(attributes, layout, session, epoch: epoch)
+                    return use(version, .leader(lacksCapability: false))
+                }
             }
-            let version = FileVersion(attributes, layout, session, epoch: epoch)
-            return use(version, .leader(lacksCapability: false))
+            if let leased { return leased }
         }
-        if let leased { return leased }
         let handle = try session.unlessEnded { () throws(FileError) in
             try delegations.remotely(deadline) { () throws(FileError) -> Handle? in
                 if delegations.serves(inode) { return nil }

@@ -129,14 +129,20 @@ extension DelegatedTree: KnownNames {
         for file in files where serves(file) { opens[file, default: Opens()].isAdopted = true }
         tree.take(locks, for: session)
     }
-    /// Closes one local open of a file, or ends its adoption. Returns true if that freed an
-    /// unlinked file. `isRetained`: the kernel still refers to the file.
-    package mutating func closeFile(
-        _ inode: InodeID, isAdopted: Bool = false, isRetained: Bool = false
+    /// Closes one local open of a file. Returns true if that freed an unlinked file. `isRetained`:
+    /// the kernel still refers to the file.
+    package mutating func closeFile(_ inode: InodeID, isRetained: Bool = false) -> Bool {
+        // The handle may stem from an earlier delegation, whose return has ended its count.
+        endUse(of: inode, isRetained: isRetained) { $0.local = max(0, $0.local - 1) }
+    }
+    package mutating func endAdoption(of file: InodeID, isRetained: Bool) {
+        _ = endUse(of: file, isRetained: isRetained) { $0.isAdopted = false }
+    }
+    private mutating func endUse(
+        of inode: InodeID, isRetained: Bool, _ change: (inout Opens) -> Void
     ) -> Bool {
         guard var left = opens[inode] else { return false }
-        // The handle may stem from an earlier delegation, whose return has ended its count.
-        if isAdopted { left.isAdopted = false } else { left.local = max(0, left.local - 1) }
+        change(&left)
         opens[inode] = left == Opens() ? nil : left
         partial.used?.insert(inode)
         guard !isRetained, isUnusedOrphan(inode) else { return false }
