@@ -217,7 +217,7 @@ let folders: [[Target]] = [
             "Client", "ClientKernel", "ClientAdmin", "LayerWorker", nioCore, nioPosix)),
     folder(
         "Tests/Frontends",
-        tests("MountTests", "Base", "Mount"),
+        tests("MountTests", "Base", "Platform", "Mount"),
         tests("MartletKitTests", "Base", "MartletKit"),
         tests("S3ProtocolTests", "Base", "S3Protocol"),
         tests("CSIDriverTests", "Base", "MartletKit", "CSIDriver")),

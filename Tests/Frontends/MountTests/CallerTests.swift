@@ -2,6 +2,7 @@
 
 import Glibc
 import Mount
+import Platform
 import Testing
 
 @Suite struct CallerTests {

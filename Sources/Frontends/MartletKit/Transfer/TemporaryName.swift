@@ -10,6 +10,7 @@
 import Base
 import Client
 import Glibc
+import Platform
 import Synchronization
 
 enum TemporaryName {
@@ -32,7 +33,7 @@ enum TemporaryName {
         return String(number, radix: 16)
     }()
     private static let process: String = {
-        let start = startTime(ofProcess: getpid()) ?? UInt64.random(in: 0 ... .max)
+        let start = ProcessStatus.start(of: getpid()) ?? UInt64.random(in: 0 ... .max)
         return "\(getpid())-\(start)"
     }()
     private static let count = Atomic<UInt64>(0)
@@ -56,7 +57,7 @@ enum TemporaryName {
         }
         if kill(pid, 0) != 0, errno == ESRCH { return true }
         // If /proc hides other users' processes, a running process has no start time.
-        return startTime(ofProcess: pid).map { "\($0)" != words[2] } ?? false
+        return ProcessStatus.start(of: pid).map { "\($0)" != words[2] } ?? false
     }
 
     /// Removes abandoned files from a local directory. Errors are ignored.
@@ -96,13 +97,4 @@ enum TemporaryName {
         else { return }
         try? caller.fileSystem.unlink(directory, entry.name)
     }
-}
-
-/// The start time of a running process, in clock ticks since boot; nil for a zombie or no process.
-package func startTime(ofProcess pid: Int32) -> UInt64? {
-    guard let bytes = try? LocalFile.read("/proc/\(pid)/stat", bound: 4_096),
-        let end = bytes.lastIndex(of: UInt8(ascii: ")"))
-    else { return nil }
-    let fields = Array(bytes[(end + 1)...]).text.split(separator: " ")
-    return fields.count > 19 && fields[0] != "Z" ? UInt64(fields[19]) : nil
 }

@@ -8,9 +8,11 @@
 import Base
 import CFuse
 import Glibc
+import Platform
 
 func readProcessFile(_ name: String, of thread: pid_t) -> String? {
-    thread > 0 ? readSmallFile("/proc/\(thread)/\(name)") : nil
+    let text = thread > 0 ? readSmallFile("/proc/\(thread)/\(name)") : ""
+    return text.isEmpty ? nil : text
 }
 
 /// The value of a line `FIELD:\tVALUE` in a file of /proc/TID.
@@ -24,14 +26,6 @@ func readProcessField(_ field: String, in file: String, of thread: pid_t) -> Str
 func readProcessID(_ field: String, of thread: pid_t) -> UInt32 {
     readProcessField(field, in: "status", of: thread)?.split(separator: "\t").last
         .flatMap { UInt32($0) } ?? ClientKey.nobody
-}
-
-func readSmallFile(_ path: String) -> String? {
-    guard let file = fopen(path, "re") else { return nil }
-    defer { fclose(file) }
-    return withUnsafeTemporaryAllocation(of: UInt8.self, capacity: 1 << 16) { bytes in
-        String(decoding: bytes[..<fread(bytes.baseAddress!, 1, bytes.count, file)], as: UTF8.self)
-    }
 }
 
 /// The events that interrupt a long call.

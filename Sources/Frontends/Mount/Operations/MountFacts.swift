@@ -59,7 +59,7 @@ extension FuseOperations {
             ? .personal : rootAccount != nil ? .squashingRoot : .unrestricted
         // The mount recognizes a server only if its own /proc shows the caller. Kernel threads are
         // visible only in the first pid namespace.
-        let hasOwnTable = readSmallFile("/proc/self/stat")?.hasPrefix("\(getpid()) ") == true
+        let hasOwnTable = readSmallFile("/proc/self/stat").hasPrefix("\(getpid()) ")
         let seesCaller = hasOwnTable && readProcessFile("comm", of: request.thread) != nil
         let seesKernel = seesCaller && readProcessFile("comm", of: 2) == "kthreadd\n"
         var writer = ByteWriter()

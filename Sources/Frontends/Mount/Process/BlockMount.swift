@@ -68,8 +68,7 @@ enum BlockMount {
         for _ in 0..<attempts {
             let index = martlet_free_loop(control.number)
             guard index >= 0 else { throw SystemCallError("finding a free loop device") }
-            guard let text = readSmallFile("/sys/block/loop\(index)/dev"),
-                let number = DeviceNumber(text)?.inStatus,
+            guard let number = DeviceNumber(readSmallFile("/sys/block/loop\(index)/dev"))?.inStatus,
                 mknodat(scratch.number, "loop", S_IFBLK | 0o600, number) == 0
             else { throw SystemCallError("creating a node for loop\(index)") }
             let opened = openat(scratch.number, "loop", O_RDWR | O_CLOEXEC)

@@ -23,6 +23,6 @@ package struct LossRecord: Sendable {
     /// Returns the losses, one for each line, and forgets them.
     package func take() -> [String] {
         defer { unlink(path) }
-        return readSmallFile(path)?.split(separator: "\n").map(String.init) ?? []
+        return readSmallFile(path).split(separator: "\n").map(String.init)
     }
 }

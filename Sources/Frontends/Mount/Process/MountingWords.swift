@@ -4,6 +4,7 @@
 //     umount.TYPE DIRECTORY [-flnrv] [-N NAMESPACE] [-t TYPE]
 
 import Glibc
+import Platform
 
 /// The parsed arguments.
 package struct MountingWords: Hashable, Sendable {
@@ -51,7 +52,7 @@ extension MountingWords {
         guard readProcessFile("comm", of: caller) == "mount\n" else { return [] }
         let words = MountProcess.arguments(of: caller)
         let table = values(of: "T", "--fstab", in: words).last ?? "/etc/fstab"
-        return privileges(in: words, fstab: readSmallFile(table) ?? "", for: point.path)
+        return privileges(in: words, fstab: readSmallFile(table), for: point.path)
     }
 
     package static func privileges(in arguments: [String], fstab: String, for path: String)

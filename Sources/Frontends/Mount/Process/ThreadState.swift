@@ -2,6 +2,7 @@
 
 import CFuse
 import Glibc
+import Platform
 
 struct ThreadState {
     /// PF_EXITING of <linux/sched.h>.
@@ -19,15 +20,11 @@ struct ThreadState {
 
     /// Returns nil if the thread is not visible to this process.
     init?(of thread: pid_t) {
-        // The thread's name is in parentheses, and may contain any character.
-        guard let text = readProcessFile("task/\(thread)/stat", of: thread),
-            let fields = text.split(separator: ")").last?.split(separator: " "), fields.count > 6,
-            let flags = UInt64(fields[6])
-        else { return nil }
-        isZombie = fields[0] == "Z"
-        (self.thread, isExiting) = (thread, flags & Self.exiting != 0)
-        isBlocked = fields[0] == "D" && !isExiting
-        let status = fields.last.flatMap { Int32($0.prefix { $0.isNumber }) } ?? 0
+        guard let found = ProcessStatus(ofThread: thread) else { return nil }
+        isZombie = found.state == "Z"
+        (self.thread, isExiting) = (thread, found.flags & Self.exiting != 0)
+        isBlocked = found.state == "D" && !isExiting
+        let status = found.waitStatus
         let signal = status & 0x7F
         exitStatus = isZombie ? (signal == 0 ? status >> 8 & 0xFF : 128 + signal) : nil
     }

@@ -20,7 +20,7 @@ struct ProcessIdentity: Equatable, Sendable {
 
     /// Returns nil if no process has this pid, or if it is a zombie.
     init?(running pid: pid_t) {
-        guard let time = MartletKit.startTime(ofProcess: pid) else { return nil }
+        guard let time = ProcessStatus.start(of: pid) else { return nil }
         self.pid = pid
         startTime = time
     }

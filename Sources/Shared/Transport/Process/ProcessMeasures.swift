@@ -38,11 +38,7 @@ extension Measure {
     /// The start of the process, in nanoseconds since 1970.
     private static let start: UInt64 = {
         func seconds(_ clock: clockid_t) -> Int { Int(readClock(clock) / 1_000_000_000) }
-        // The second field is the name, which may contain blanks. The 20th field after it is the
-        // start time, in ticks since boot.
-        let fields =
-            readSmallFile("/proc/self/stat").split(separator: ")").last?.split(separator: " ") ?? []
-        let ticks = fields.count > 19 ? Int(fields[19]) ?? 0 : 0
+        let ticks = Int(ProcessStatus.own?.start ?? 0)
         let age = seconds(CLOCK_BOOTTIME) - ticks / max(1, sysconf(Int32(_SC_CLK_TCK)))
         return UInt64(max(0, seconds(CLOCK_REALTIME) - age)) * 1_000_000_000
     }()
