@@ -200,7 +200,7 @@ extension Namespace {
     ) throws(FileError) -> Value {
         if let outcome = try delegator.make(change, deadline) { return try use(outcome, true) }
         return try delegations.remotely(deadline) { () throws(FileError) in
-            if let outcome = try mirror(change, ask) { return try use(outcome, false) }
+            if let outcome = try writeThrough(change, ask) { return try use(outcome, false) }
             if let outcome = try delegations.make(change, deadline) {
                 return try use(outcome, true)
             }
@@ -217,7 +217,8 @@ extension Namespace {
 
     /// Makes a change at the masters, and keeps the delegation of its directory (K64). Returns nil
     /// without a request if the change does not allow that.
-    private func mirror(_ change: Change, _ ask: () throws(FileError) -> Reply) throws(FileError)
+    private func writeThrough(_ change: Change, _ ask: () throws(FileError) -> Reply)
+        throws(FileError)
         -> Outcome?
     {
         guard let session = delegations.session, session.isUpgraded,
@@ -226,7 +227,7 @@ extension Namespace {
         let named = delegations.inspect { $0.child(place.parent, place.name) }
         let closed = named.flatMap { files.isOpen($0) ? nil : $0 }
         let begun = delegations.withCore(in: session) {
-            $0.beginMirroring(change, closed: closed, now: BootClock.now())
+            $0.beginWriteThrough(change, closed: closed, now: BootClock.now())
         }
         guard case let home?? = begun else { return nil }
         let result = Result(catching: ask)
@@ -238,7 +239,7 @@ extension Namespace {
             }
         let directory = try? result.get().notes.parent
         delegations.update(in: session) { core, _ in
-            core.endMirroring(change, in: home, outcome, directory: directory)
+            core.endWriteThrough(change, in: home, outcome, directory: directory)
         }
         return try result.get().outcome
     }

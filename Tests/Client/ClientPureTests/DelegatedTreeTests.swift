@@ -96,24 +96,24 @@ extension DelegatedTree {
         #expect(core.recalledDirectories == [directory] + tops + leaves[..<2])
     }
 
-    @Test("A mirrored change keeps the delegation, unless a call uses it meanwhile (K64)")
-    func mirroring() throws {
+    @Test("A write-through keeps the delegation, unless a call uses it meanwhile (K64)")
+    func writeThrough() throws {
         var core = DelegatedTree.started(directory)
         let file = try core.create(.file, name, in: directory).inode
         core.tell()
         let move = Change.rename(
             parent: directory, name: name, newParent: .root, newName: name, flags: [], holders: [])
-        var home = core.beginMirroring(move, closed: nil, now: .zero)
+        var home = core.beginWriteThrough(move, closed: nil, now: .zero)
         #expect(home == nil, "the file may be open")
-        home = core.beginMirroring(move, closed: file, now: .zero)
+        home = core.beginWriteThrough(move, closed: file, now: .zero)
         #expect(home == directory)
         var (disturbed, unanswered) = (core, core)
         let early = disturbed.lookup(directory, name, now: .zero)
         let after = Attributes(inode: directory, kind: .directory, mode: 0o755)
-        disturbed.endMirroring(move, in: directory, .done, directory: after)
-        unanswered.endMirroring(move, in: directory, nil, directory: nil)
+        disturbed.endWriteThrough(move, in: directory, .done, directory: after)
+        unanswered.endWriteThrough(move, in: directory, nil, directory: nil)
         #expect(early == nil && !disturbed.serves(directory) && !unanswered.serves(directory))
-        core.endMirroring(move, in: directory, .done, directory: after)
+        core.endWriteThrough(move, in: directory, .done, directory: after)
         let found = core.lookup(directory, name, now: .zero)
         #expect(found == .failure(.notFound) && !core.knows(file))
         #expect(core.kernelTTL(in: directory, now: .zero + .seconds(10)) == nil)

@@ -5,7 +5,7 @@
 //   (none)        created locally, or delegated by the masters     held: served locally
 //   held          recalled or idle                                 recalled: still served
 //   recalled      its files are settled                            returning: the masters serve it
-//   held          a change reaches beyond it, and is not mirrored  returning
+//   held          a change exceeds it, and is no write-through     returning
 //   returning     its journal entries and file data are durable,   (none)
 //                 and the delegation is returned
 //   any           the session ends                                 (none): unsent changes are lost
@@ -71,8 +71,8 @@ package struct DelegatedTree: Sendable {
     var opens: [InodeID: Opens] = [:]
     /// Directories and unlinked files for which a call is at the masters.
     var closed: Set<InodeID> = []
-    /// Directories with a change at the masters whose result the tree will mirror.
-    var mirroring: Set<InodeID> = []
+    /// Directories with a change at the masters whose result the tree will take (K64).
+    var writingThrough: Set<InodeID> = []
     /// When a name last moved from each of these directories to a shared one.
     var exports: [InodeID: Instant] = [:]
     private var predictor = RecallPredictor()
@@ -197,7 +197,7 @@ package struct DelegatedTree: Sendable {
     /// must go to the masters.
     package mutating func enter(_ inode: InodeID) -> InodeID? {
         guard serves(inode), let home = tree.home(of: inode), !closed.contains(home),
-            !abandonMirroring(of: home)
+            !abandonWriteThrough(of: home)
         else { return nil }
         updateDelegation(home) { $0.users += 1 }
         return home
@@ -251,7 +251,7 @@ package struct DelegatedTree: Sendable {
     /// Routes queries about an inode to the masters until `open`. Returns nil if another call has
     /// already done so, and false if the cache does not serve the inode.
     package mutating func close(_ inode: InodeID) -> Bool? {
-        guard serves(inode), !abandonMirroring(of: delegationUnit(over: inode)) else {
+        guard serves(inode), !abandonWriteThrough(of: delegationUnit(over: inode)) else {
             return false
         }
         return closed.insert(delegationUnit(over: inode)).inserted ? true : nil
@@ -349,7 +349,7 @@ package struct DelegatedTree: Sendable {
             let end = cacheEnd(of: directory, now: now)
             if now < end { kernelLeases[directory] = end }
             delegations[directory] = nil
-            mirroring.remove(directory)
+            writingThrough.remove(directory)
             partial.filters[directory] = nil
             tree.forget(directory, of: session)
         }

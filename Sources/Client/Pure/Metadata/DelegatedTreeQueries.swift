@@ -61,7 +61,7 @@ extension DelegatedTree: KnownNames {
     mutating func use(_ inode: InodeID, _ now: Instant) -> Bool {
         guard serves(inode) else { return false }
         let home = delegationUnit(over: inode)
-        guard !closed.contains(home), !abandonMirroring(of: home) else { return false }
+        guard !closed.contains(home), !abandonWriteThrough(of: home) else { return false }
         updateDelegation(home) { $0.expiry = now + Self.idle }
         return true
     }
@@ -96,7 +96,7 @@ extension DelegatedTree: KnownNames {
     /// must query again once the masters have those changes.
     package func amended(_ said: Attributes) -> Attributes? {
         if serves(said.inode),
-            mirroring.isEmpty || !mirroring.contains(delegationUnit(over: said.inode)),
+            writingThrough.isEmpty || !writingThrough.contains(delegationUnit(over: said.inode)),
             let own = try? tree.attributes(of: said.inode)
         {
             return own

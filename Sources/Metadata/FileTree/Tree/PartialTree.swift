@@ -199,7 +199,7 @@ extension FileTree {
     /// Applies the effect on one delegated directory of a change that the masters have made: a name
     /// of a file has left it, or a file with links elsewhere has got one. `directory` is the state
     /// after the change. Returns false, and changes nothing, if the tree cannot follow.
-    package mutating func mirror(
+    package mutating func applyWriteThrough(
         _ change: Change, _ outcome: Outcome, directory: Attributes
     ) -> Bool {
         guard let name = change.places.first?.name, let slot = try? directorySlot(directory.inode)

@@ -1,21 +1,22 @@
 // Keeps a delegation across a change that the masters must make, because it also concerns a shared
-// directory or a file with links elsewhere. The client *mirrors* the result in its tree (K64).
+// directory or a file with links elsewhere. The client writes through: it sends the change, and
+// applies the result to its tree (K64).
 //
-//   a directory   event                                           next
-//   held          such a change is sent                           mirroring
-//   mirroring     the reply has the directory's attributes        held
-//   mirroring     the change is refused                           held
-//   mirroring     another call uses it, or the outcome is unknown returning
+//   a directory       event                                           next
+//   held              such a change is sent                           writing through
+//   writing through   the reply has the directory's attributes        held
+//   writing through   the change is refused                           held
+//   writing through   another call uses it, or the outcome is unknown returning
 //
-// Invariant: no call waits for a mirroring directory, and it answers no query.
+// Invariant: no call waits for a write-through, and its directory answers no query meanwhile.
 
 package import Base
 import FileTree
 
 extension DelegatedTree {
-    /// Returns the directory for `endMirroring`, or nil if the change needs the return of its
+    /// Returns the directory for `endWriteThrough`, or nil if the change needs the return of its
     /// delegations. `closedFile` is known to have no handle and no unsettled writes.
-    package mutating func beginMirroring(
+    package mutating func beginWriteThrough(
         _ change: Change, closed closedFile: InodeID?, now: Instant
     )
         -> InodeID?
@@ -40,7 +41,8 @@ extension DelegatedTree {
             else { return nil }
         default: return nil
         }
-        guard openFiles(touchedBy: change).isEmpty, mirroring.insert(place.parent).inserted else {
+        guard openFiles(touchedBy: change).isEmpty, writingThrough.insert(place.parent).inserted
+        else {
             return nil
         }
         return place.parent
@@ -48,25 +50,25 @@ extension DelegatedTree {
 
     /// Applies the masters' reply. `outcome` is nil if it is unknown, and `directory` if the reply
     /// lacks it.
-    package mutating func endMirroring(
+    package mutating func endWriteThrough(
         _ change: Change, in home: InodeID, _ outcome: Outcome?, directory: Attributes?
     ) {
-        guard mirroring.contains(home) else { return }
+        guard writingThrough.contains(home) else { return }
         if case .failed? = outcome {
-            mirroring.remove(home)
+            writingThrough.remove(home)
         } else if let outcome, let directory, directory.inode == home, serves(home),
-            tree.mirror(change, outcome, directory: directory)
+            tree.applyWriteThrough(change, outcome, directory: directory)
         {
-            mirroring.remove(home)
+            writingThrough.remove(home)
             noteTime(directory.changed)
         } else {
-            abandonMirroring(of: home)
+            abandonWriteThrough(of: home)
         }
     }
 
     /// Precedes each use of a directory. Returns true if that has begun its return.
-    @discardableResult mutating func abandonMirroring(of directory: InodeID) -> Bool {
-        guard !mirroring.isEmpty, mirroring.remove(directory) != nil else { return false }
+    @discardableResult mutating func abandonWriteThrough(of directory: InodeID) -> Bool {
+        guard !writingThrough.isEmpty, writingThrough.remove(directory) != nil else { return false }
         beginReturn(of: directory)
         return true
     }
