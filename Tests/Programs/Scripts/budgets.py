@@ -39,6 +39,8 @@ def start_cell():
     COUNTERS.mkdir()
     os.mkdir(SECOND)
     counted = os.environ | {"LD_PRELOAD": str(library), "COUNTERS": str(COUNTERS)}
+    # These are the budgets of a master's first connections, which no host gives to socket threads.
+    counted.pop("MARTLET_SOCKET_THREADS", None)
     martlet("up", CELL, "--segment-size", "8MiB", "--mount", FIRST, env=counted)
     martlet("mount", CELL, SECOND, "-o", "sync", env=counted)
 
