@@ -5,10 +5,10 @@ import Glibc
 
 package enum Resources {
     /// The CPUs of the affinity mask, or the cgroup's quota if that is lower. MARTLET_CORES
-    /// overrides both.
-    package static let cores =
+    /// overrides both. A limit on tasks lowers the result.
+    package static let cores = min(
         getenv("MARTLET_CORES").flatMap { Int(String(cString: $0)) }.map { max($0, 1) }
-        ?? cores(below: "")
+            ?? cores(below: ""), coresWithinTaskLimit(below: ""))
 
     /// Bytes of physical memory, or the cgroup's limit if that is lower.
     package static let memory = memory(below: "")
@@ -37,6 +37,14 @@ package enum Resources {
         }
         let online = sysconf(Int32(_SC_NPROCESSORS_ONLN))
         return max(quotas.reduce(min(allowed ?? online, online), min), 1)
+    }
+
+    /// One for every 16 tasks that RLIMIT_NPROC and the cgroup allow, and at least two. Optional
+    /// threads would otherwise take the tasks that required ones need.
+    package static func coresWithinTaskLimit(below root: String) -> Int {
+        let own = words(in: root + "/proc/self/limits").drop { $0 != "processes" }.dropFirst()
+        let limits = [own.first] + cgroupFiles("pids.max", below: root).map(\.first)
+        return max((limits.compactMap { $0.flatMap { Int($0) } }.min() ?? .max) / 16, 2)
     }
 
     /// Reads /proc and /sys below `root`.

@@ -29,6 +29,13 @@ struct LargeHostTests {
         try write("50000 100000\n", to: "/sys/fs/cgroup/slice/cpu.max")
         try write("1048576\n", to: "/sys/fs/cgroup/slice/memory.max")
         #expect(Resources.cores(below: root) == 1 && Resources.memory(below: root) == 1 << 20)
+        try write("max\n", to: "/sys/fs/cgroup/slice/unit/pids.max")
+        try write("Max processes   unlimited   unlimited   processes\n", to: "/proc/self/limits")
+        #expect(Resources.coresWithinTaskLimit(below: root) > 4_096)
+        try write("128\n", to: "/sys/fs/cgroup/slice/pids.max")
+        #expect(Resources.coresWithinTaskLimit(below: root) == 8)
+        try write("Max processes   20   4000   processes\n", to: "/proc/self/limits")
+        #expect(Resources.coresWithinTaskLimit(below: root) == 2)
 
         #expect(Resources.scale(cores: 2, memory: 1 << 40) == 1)
         #expect(Resources.scale(cores: 64, memory: 4 << 30) == 1)
