@@ -195,10 +195,16 @@ def sanitized(job: Job) -> Job:
     options = ("--scratch-path", folder, "--sanitize=thread", "--product", product)
     making = ("env", "MARTLET_TESTS=NodeTests", "tools/build", *options)
     # The servers of a cell write their reports to files, because no test reads their exit codes.
-    script = """reports=$(mktemp -d) status=0
-        chmod 1777 "$reports"
-        TSAN_OPTIONS=log_path=$reports/report "$@" || status=$?
-        rmdir "$reports" 2>/dev/null || { cat "$reports"/*; status=1; }
+    # The tests look for their other programs beside martlet. A command exits without joining its
+    # threads. Swift stores the count 0 in its shared empty array when it converts an empty Deque.
+    script = f"""reports=$(mktemp -d) known=$(mktemp) status=0
+        trap 'rm "$known"' EXIT
+        echo race:_swiftEmptyArrayStorage >"$known"
+        chmod 1777 "$reports" && chmod 644 "$known"
+        ln -sft {folder}/release "$PWD/{PROGRAMS}"/{{workload,reconnect,lossyfs}}
+        export TSAN_OPTIONS=log_path=$reports/report:suppressions=$known:report_thread_leaks=0
+        "$@" || status=$?
+        rmdir "$reports" 2>/dev/null || {{ cat "$reports"/*; status=1; }}
         exit $status"""
     return replace(
         job,
