@@ -138,6 +138,8 @@ final class SocketThreads {
     }
 
     func takeEvents(_ handle: (RemoteLink, SocketThread.Event) -> Void) {
+        // A small cell on a large host must not pay for the locks of unused threads.
+        guard accepted > 0 else { return }
         for thread in threads { thread.takeEvents(handle) }
     }
     func submit() { for thread in threads { thread.submit() } }
