@@ -168,7 +168,10 @@ final class FileCache: Sendable {
 
     /// The files that the disk must sync to keep half of the cache evictable.
     var overdue: [DiskFile] {
-        state.withLock { Array($0.unsynced.dropLast(min($0.capacity / 2, Self.unsyncedLimit))) }
+        state.withLock { state in
+            // `Array` could share its storage, which the thread sanitizer takes for a race.
+            state.unsynced.dropLast(min(state.capacity / 2, Self.unsyncedLimit)).map { $0 }
+        }
     }
     private static let unsyncedLimit = 64
 
