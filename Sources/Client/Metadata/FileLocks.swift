@@ -27,6 +27,11 @@ package final class FileLocks: Sendable {
     package func hasLost(_ file: HandleID) -> Bool { held.hasLost(file) }
     /// The session in which a handle got its locks; nil if it has none.
     package func session(of file: HandleID) -> ClientSession? { held.session(of: file) }
+    /// The owner of a handle's flock: the one that it has already, or else the handle's number. The
+    /// kernel reuses its own number before the old handle's RELEASE, which would end the new lock.
+    package func flockOwner(of file: HandleID) -> UInt64 {
+        held.flockOwner(of: file) ?? inSnapshots.owner(of: file) ?? file.number
+    }
     /// Whether the owner of `lock` may hold a lock of that flavour that other clients wait for.
     package func isShared(_ lock: FileLock) -> Bool {
         held.holds(lock) && !delegations.serves(lock.inode)

@@ -82,6 +82,12 @@ final class HeldLocks: Sendable {
         state.withLock { $0.holds[handle.inode]?.first { $0.handle == handle }?.session }
     }
 
+    func flockOwner(of handle: HandleID) -> UInt64? {
+        state.withLock {
+            $0.holds[handle.inode]?.first { $0.handle == handle && $0.flavour == .flock }?.owner
+        }
+    }
+
     /// Whether the file has a lock or the append right in a session, which may have ended.
     func isLocked(_ inode: InodeID, in session: ClientSession) -> Bool {
         state.withLock { state in

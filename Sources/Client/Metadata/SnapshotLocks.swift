@@ -31,6 +31,9 @@ final class SnapshotLocks: Sendable {
         }
         guard isGranted else { throw .busy }
     }
+    func owner(of file: HandleID) -> UInt64? {
+        holds.withLock { $0[file.inode]?.first { $0.file == file.number }?.lock.owner }
+    }
     func inherit(_ lock: FileLock, through file: HandleID) {
         holds.withLock { add(lock, through: file, to: &$0) }
     }

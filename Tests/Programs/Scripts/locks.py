@@ -6,6 +6,7 @@ import struct
 import subprocess
 import sys
 import threading
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 
 from support import FIRST, SECOND, Call, error_of, eventually, waits_for_mount
@@ -71,3 +72,25 @@ def holders():
         with open(FIRST + name, "r+b") as other:
             lock(kind, other, True)
         holder.wait()
+
+
+def reopened():
+    """The kernel can give a new open file the owner number of one whose RELEASE is pending."""
+    path = FIRST + "/reopened"
+    with open(path, "w") as file:
+        file.write("0" * 8)
+
+    def count():
+        for _ in range(1500):
+            with open(path, "r+b", buffering=0) as file:
+                lock("flock", file, True)
+                value = int(file.read())
+                file.seek(0)
+                file.write(b"%08d" % (value + 1))
+
+    with ThreadPoolExecutor() as pool:
+        for counter in [pool.submit(count) for _ in range(4)]:
+            counter.result()
+    with open(path) as file:
+        total = int(file.read())
+    assert total == 6000, total
