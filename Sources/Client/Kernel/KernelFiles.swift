@@ -233,8 +233,6 @@ package final class KernelFiles: Sendable {
 
     // MARK: Locks
 
-    package func flockOwner(of file: OpenFile) -> UInt64 { client.locks.flockOwner(of: file.id) }
-
     /// Like `FileSystem.lock`. On return, the pages show the writes of all earlier holders.
     package func lock(
         _ wish: FileLock, through file: OpenFile, waits: Bool, _ cancellation: Cancellation

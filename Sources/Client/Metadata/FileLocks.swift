@@ -27,11 +27,6 @@ package final class FileLocks: Sendable {
     package func hasLost(_ file: HandleID) -> Bool { held.hasLost(file) }
     /// The session in which a handle got its locks; nil if it has none.
     package func session(of file: HandleID) -> ClientSession? { held.session(of: file) }
-    /// The owner of a handle's flock: the one that it has already, or else the handle's number. The
-    /// kernel reuses its own number before the old handle's RELEASE, which would end the new lock.
-    package func flockOwner(of file: HandleID) -> UInt64 {
-        held.flockOwner(of: file) ?? inSnapshots.owner(of: file) ?? file.number
-    }
     /// Whether the owner of `lock` may hold a lock of that flavour that other clients wait for.
     package func isShared(_ lock: FileLock) -> Bool {
         held.holds(lock) && !delegations.serves(lock.inode)
@@ -51,8 +46,13 @@ package final class FileLocks: Sendable {
     /// granted the lock, and nil for a delegation. Errors: busy (held by another owner), inUse
     /// (K51), noLocks, stale, io, interrupted, timedOut.
     private func acquire(
-        _ wish: FileLock, waits: Bool, _ session: ClientSession, _ deadline: () -> Deadline
+        _ wish: FileLock, for hold: HeldLocks.Hold?, waits: Bool, _ session: ClientSession,
+        _ deadline: () -> Deadline
     ) throws(FileError) -> CacheTag? {
+        func send() throws(FileError) -> Recalls.LockReply {
+            try recalls.changeLocks(
+                .lock(wish, waits: waits), of: wish.inode, in: session, deadline())
+        }
         // The leader replies when this owner is next, and also at intervals without a change.
         func isHeld(for interval: Interval) throws(FileError) -> Bool {
             if let isHeld = try delegations.isHeld(wish, for: interval, deadline()) {
@@ -62,8 +62,10 @@ package final class FileLocks: Sendable {
         }
         var mayBeLate = wish.flavour == .flock
         while true {
-            let change = Change.lock(wish, waits: waits)
-            let reply = try recalls.changeLocks(change, of: wish.inode, in: session, deadline())
+            let reply =
+                if let hold { try held.request(wish, for: hold, deadline(), send) } else {
+                    try send()
+                }
             // The leader grants a queued request as soon as the holder unlocks.
             if reply.notes?.isQueued == true { continue }
             let isLocal = reply.notes == nil
@@ -97,14 +99,16 @@ package final class FileLocks: Sendable {
         if !wish.isExclusive, isShared(wish) { try recalls.files.settle(file.inode, deadline()) }
         DirectoryDelegator(metadata: metadata, files: recalls.files).expectChange(
             of: file.inode, endsLeases: false)
-        let isNew = try held.willAcquire(hold, deadline())
+        for pending in held.willAcquire(hold) { release(pending) }
         do throws(FileError) {
-            return held.didAcquire(hold, tag: try acquire(wish, waits: waits, session, deadline))
+            let tag = try acquire(wish, for: hold, waits: waits, session, deadline)
+            return tag.map { held.adopt($0, of: file.inode) } ?? false
         } catch {
-            guard isNew else { throw error }
-            held.remove(file.inode) { $0.handle == file && $0.isOf(wish) }
+            held.remove(file.inode) { $0.handle == file && $0.isOf(wish) && $0.ranges.isEmpty }
             // The lock may have been granted although no reply came.
-            if error == .interrupted || error == .timedOut { recalls.unlockLater(hold) }
+            if error == .interrupted || error == .timedOut {
+                recalls.unlockLater(.init(range: wish, session: session))
+            }
             throw error
         }
     }
@@ -113,10 +117,15 @@ package final class FileLocks: Sendable {
     package func unlock(_ range: FileLock, _ deadline: Deadline) throws(FileError) {
         if range.inode.isHistorical { return inSnapshots.unlock(range) }
         guard let hold = held.willRelease(range) else { return }
+        try unlock(range, hold.session, deadline)
+    }
+    private func unlock(_ range: FileLock, _ session: ClientSession, _ deadline: Deadline)
+        throws(FileError)
+    {
         do throws(FileError) {
-            try recalls.unlock([range], hold.session, deadline)
+            try recalls.unlock(range, session, deadline)
         } catch {
-            if range.isWhole { recalls.unlockLater(hold) }
+            recalls.unlockLater(.init(range: range, session: session))
             throw error
         }
     }
@@ -136,23 +145,23 @@ package final class FileLocks: Sendable {
     /// Releases a process's POSIX locks on a file when it closes any descriptor of the file.
     package func flushed(_ file: HandleID, owner: UInt64) {
         let range = FileLock(inode: file.inode, flavour: .posix, owner: owner)
-        drop(held.remove(file.inode) { $0.isOf(range) })
+        let holds = held.remove(file.inode) { $0.isOf(range) }
+        guard let hold = holds.first(where: { !$0.session.isDead }) else { return }
+        // After a failure, the recall thread repeats the unlock.
+        try? unlock(range, hold.session, Deadline(Recalls.releaseTimeout))
     }
 
     /// Releases the locks of a handle at its last close.
     package func released(_ file: HandleID) {
         if file.inode.isHistorical { return inSnapshots.released(file) }
-        drop(held.remove(file.inode) { $0.handle == file })
+        for hold in held.remove(file.inode, where: { $0.handle == file }) {
+            release(.init(range: hold.whole, session: hold.session))
+        }
     }
 
-    private func drop(_ holds: [HeldLocks.Hold]) {
-        let living = holds.filter { !$0.session.isDead }
-        guard let first = living.first else { return }
-        do throws(FileError) {
-            let deadline = Deadline(Recalls.releaseTimeout)
-            try recalls.unlock(living.map(\.whole), first.session, deadline)
-        } catch {
-            for hold in living { recalls.unlockLater(hold) }
+    private func release(_ unlock: HeldLocks.Unlock) {
+        if !recalls.perform(unlock, Deadline(Recalls.releaseTimeout)) {
+            recalls.unlockLater(unlock)
         }
     }
 
@@ -165,7 +174,7 @@ package final class FileLocks: Sendable {
         defer { recalls.startPolling() }
         do throws(FileError) {
             let wish = FileLock(inode: inode, flavour: .append, owner: 0)
-            _ = try acquire(wish, waits: true, session) { deadline }
+            _ = try acquire(wish, for: nil, waits: true, session) { deadline }
         } catch {
             // The right may have been granted although no reply came.
             held.appendUncertain(inode, session)

@@ -11,6 +11,9 @@
 //  1. Writes under a lock are settled before the lock is released. The next holder sees the file as
 //     of its grant.
 //  2. An owner without a `Hold` has no lock, so only a real release costs a round trip.
+//  3. An unlock that no program waits for spares the ranges of the owner's open handles, and never
+//     overlaps a request of that owner. The kernel can give a new open file the owner number of a
+//     closed one before it reports the close.
 
 package import Base
 import ClientPure
@@ -33,6 +36,8 @@ final class HeldLocks: Sendable {
         let session: ClientSession
         let flavour: LockFlavour
         let owner: UInt64
+        /// The bytes that were granted through this handle and not unlocked since.
+        var ranges = RangeSet<UInt64>()
         var record = RecoveryLog.Entry.none
 
         var whole: FileLock { FileLock(inode: handle.inode, flavour: flavour, owner: owner) }
@@ -48,9 +53,15 @@ final class HeldLocks: Sendable {
         var isLeaving = false
     }
 
-    /// The recall thread has to release all locks of an owner on a file.
+    /// A range to release, except where its owner holds it through a handle (invariant 3).
+    struct Unlock {
+        let range: FileLock
+        let session: ClientSession
+    }
+
+    /// An unlock that the recall thread has to send.
     private struct PendingUnlock {
-        let hold: Hold
+        let unlock: Unlock
         var isInTransit = false
     }
 
@@ -59,6 +70,10 @@ final class HeldLocks: Sendable {
         /// The cache tag of each file when its kernel pages were last dropped.
         var tags: [InodeID: CacheTag] = [:]
         var pendingUnlocks: [PendingUnlock] = []
+        /// The owner of each request in transit, as a lock of the whole file.
+        var requesting: [FileLock] = []
+        /// The owner of each `Unlock` that is being performed, in the same form.
+        var unlocking: [FileLock] = []
         var rights: [InodeID: AppendRight] = [:]
         var recallThread: NamedThread?
         var isClosed = false
@@ -82,12 +97,6 @@ final class HeldLocks: Sendable {
         state.withLock { $0.holds[handle.inode]?.first { $0.handle == handle }?.session }
     }
 
-    func flockOwner(of handle: HandleID) -> UInt64? {
-        state.withLock {
-            $0.holds[handle.inode]?.first { $0.handle == handle && $0.flavour == .flock }?.owner
-        }
-    }
-
     /// Whether the file has a lock or the append right in a session, which may have ended.
     func isLocked(_ inode: InodeID, in session: ClientSession) -> Bool {
         state.withLock { state in
@@ -101,41 +110,84 @@ final class HeldLocks: Sendable {
         state.withLock { $0.holds[lock.inode]?.contains { $0.isOf(lock) } ?? false }
     }
 
-    /// Records a lock before it is requested. Returns whether the owner had none yet.
-    func willAcquire(_ hold: Hold, _ deadline: Deadline) throws(FileError) -> Bool {
-        try state.wait(deadline) { state -> Bool? in
-            // A pending unlock must not release the new lock.
-            let isPending = { (pending: PendingUnlock) in
-                pending.hold.handle.inode == hold.handle.inode && pending.hold.isOf(hold.whole)
-            }
-            if state.pendingUnlocks.contains(where: { isPending($0) && $0.isInTransit }) {
-                return nil
-            }
-            state.pendingUnlocks.removeAll(where: isPending)
-            return add(hold, to: &state)
-        }
-    }
-
-    /// Records a granted lock. `tag` is that of the file if the masters have granted the lock.
-    /// Returns whether the kernel's pages may be older than the lock.
-    func didAcquire(_ hold: Hold, tag: CacheTag?) -> Bool {
+    /// Records a lock before it is requested. Returns the owner's pending unlocks, which the caller
+    /// takes over.
+    func willAcquire(_ hold: Hold) -> [Unlock] {
         state.withLock { state in
-            _ = add(hold, to: &state)
-            return tag.map { state.tags.updateValue($0, forKey: hold.handle.inode) != $0 } ?? false
+            add(hold, to: &state)
+            let isTaken = { (pending: PendingUnlock) in
+                !pending.isInTransit && pending.unlock.range.whole == hold.whole
+            }
+            defer { state.pendingUnlocks.removeAll(where: isTaken) }
+            return state.pendingUnlocks.filter(isTaken).map(\.unlock)
         }
     }
 
-    /// Records a lock of an earlier process.
-    func inherit(_ hold: Hold) { state.withLock { _ = add(hold, to: &$0) } }
+    /// Calls `send` for one request of `wish`, and records a granted range (invariant 3).
+    func request(
+        _ wish: FileLock, for hold: Hold, _ deadline: Deadline,
+        _ send: () throws(FileError) -> Recalls.LockReply
+    ) throws(FileError) -> Recalls.LockReply {
+        try state.wait(deadline) {
+            $0.unlocking.contains(hold.whole) ? nil : $0.requesting.append(hold.whole)
+        }
+        defer { end(hold.whole, in: \.requesting) }
+        let reply = try send()
+        if case .opened = reply.outcome { state.withLock { add(hold, wish.bytes, to: &$0) } }
+        return reply
+    }
+
+    /// Calls `send` for each part of the range that its owner holds through no handle.
+    func perform(
+        _ unlock: Unlock, _ deadline: Deadline, _ send: (FileLock) throws(FileError) -> Void
+    ) throws(FileError) {
+        let owner = unlock.range.whole
+        state.withLock { $0.unlocking.append(owner) }
+        defer { end(owner, in: \.unlocking) }
+        let parts = try state.wait(deadline) { state -> RangeSet<UInt64>? in
+            guard !state.requesting.contains(owner) else { return nil }
+            return state.holds[owner.inode, default: []]
+                .filter { $0.isOf(owner) && $0.session === unlock.session }
+                .reduce(RangeSet(unlock.range.bytes)) { $0.subtracting($1.ranges) }
+        }
+        for part in parts.ranges {
+            var range = owner
+            (range.first, range.last) = (part.lowerBound, part.upperBound - 1)
+            try send(range)
+        }
+    }
+
+    /// Removes a call from its list. A thread waits only while its owner is in `unlocking`.
+    private func end(_ owner: FileLock, in calls: WritableKeyPath<State, [FileLock]>) {
+        let mayBeAwaited = state.withLock { state in
+            let isUnlocking = state.unlocking.contains(owner)
+            if let index = state[keyPath: calls].firstIndex(of: owner) {
+                state[keyPath: calls].remove(at: index)
+            }
+            return isUnlocking
+        }
+        if mayBeAwaited { state.wakeAll() }
+    }
+
+    /// Notes the tag that came with a lock. Returns whether the kernel's pages may be older.
+    func adopt(_ tag: CacheTag, of inode: InodeID) -> Bool {
+        state.withLock { $0.tags.updateValue(tag, forKey: inode) != tag }
+    }
+
+    /// Records a lock of an earlier process. Only the masters know its ranges.
+    func inherit(_ hold: Hold) { state.withLock { add(hold, hold.whole.bytes, to: &$0) } }
 
     /// Returns the owner's hold, and removes it if `range` is the whole file.
     func willRelease(_ range: FileLock) -> Hold? {
         state.withLock { state in
-            let hold = state.holds[range.inode]?.first { $0.isOf(range) }
-            guard range.isWhole else { return hold }
+            let holds = state.holds[range.inode] ?? []
             // A lost lock stays recorded until its file is closed.
-            _ = remove(range.inode, in: &state) { $0.isOf(range) && !$0.session.isDead }
-            return hold
+            let isReleased = { (hold: Hold) in hold.isOf(range) && !hold.session.isDead }
+            for index in holds.indices where isReleased(holds[index]) {
+                state.holds[range.inode]?[index].ranges.remove(contentsOf: range.bytes)
+            }
+            if range.isWhole { _ = remove(range.inode, in: &state, where: isReleased) }
+            return holds.first(where: isReleased)
         }
     }
 
@@ -143,17 +195,20 @@ final class HeldLocks: Sendable {
         state.withLock { remove(inode, in: &$0, where: isGone) }
     }
 
-    private func add(_ hold: Hold, to state: inout State) -> Bool {
-        let known = state.holds[hold.handle.inode] ?? []
-        let isNew = !known.contains {
+    private func add(_ hold: Hold, _ bytes: Range<UInt64> = 0..<0, to state: inout State) {
+        let inode = hold.handle.inode
+        let known = state.holds[inode]?.firstIndex {
             $0.handle == hold.handle && $0.isOf(hold.whole) && $0.session === hold.session
         }
-        guard isNew else { return false }
+        if let known {
+            state.holds[inode]?[known].ranges.insert(contentsOf: bytes)
+            return
+        }
         var hold = hold
+        hold.ranges = RangeSet(bytes)
         recovery?.set(
             &hold.record, to: .hold(handle: hold.handle.number, hold.session.id, hold.whole))
-        state.holds[hold.handle.inode] = known + [hold]
-        return true
+        state.holds[inode, default: []].append(hold)
     }
 
     private func remove(
@@ -172,23 +227,23 @@ final class HeldLocks: Sendable {
 
     var hasPendingUnlocks: Bool { state.withLock { !$0.pendingUnlocks.isEmpty } }
 
-    func queueUnlock(_ hold: Hold) {
-        state.update { $0.pendingUnlocks.append(PendingUnlock(hold: hold)) }
+    func queue(_ unlock: Unlock) {
+        state.update { $0.pendingUnlocks.append(PendingUnlock(unlock: unlock)) }
     }
 
     /// Calls `release` once for each pending unlock. If it returns false, the unlock stays queued.
-    func retryUnlocks(_ release: (Hold) -> Bool) {
+    func retryUnlocks(_ release: (Unlock) -> Bool) {
         for _ in state.withLock({ $0.pendingUnlocks }) {
-            let hold = state.update { state -> Hold? in
+            let unlock = state.update { state -> Unlock? in
                 guard !state.pendingUnlocks.isEmpty else { return nil }
                 state.pendingUnlocks[0].isInTransit = true
-                return state.pendingUnlocks[0].hold
+                return state.pendingUnlocks[0].unlock
             }
-            guard let hold else { return }
-            let isReleased = release(hold)
+            guard let unlock else { return }
+            let isReleased = release(unlock)
             state.update { state in
                 state.pendingUnlocks.removeFirst()
-                if !isReleased { state.pendingUnlocks.append(PendingUnlock(hold: hold)) }
+                if !isReleased { state.pendingUnlocks.append(PendingUnlock(unlock: unlock)) }
             }
         }
     }
@@ -286,4 +341,9 @@ final class HeldLocks: Sendable {
         }
         thread?.join()
     }
+}
+
+extension FileLock {
+    fileprivate var whole: FileLock { FileLock(inode: inode, flavour: flavour, owner: owner) }
+    fileprivate var bytes: Range<UInt64> { first..<last + 1 }
 }

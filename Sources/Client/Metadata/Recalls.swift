@@ -96,25 +96,35 @@ package final class Recalls: Sendable {
         fileReleaser.releaseAppendRights([inode], isStalled(inode) ? briefDeadline : nextDeadline)
     }
 
-    /// Releases locks on one file, after the writes under them.
-    func unlock(_ ranges: [FileLock], _ session: ClientSession, _ deadline: Deadline)
+    /// Releases a range, after the writes under it.
+    func unlock(_ range: FileLock, _ session: ClientSession, _ deadline: Deadline)
         throws(FileError)
     {
         guard !session.isDead else { return }
         // A delegated file is settled when its directory is returned.
-        _ = try changeLocks(.unlock(ranges), of: ranges[0].inode, in: session, deadline) {
+        _ = try changeLocks(.unlock([range]), of: range.inode, in: session, deadline) {
             () throws(FileError) in
-            try files.settle(ranges[0].inode, deadline)
+            try files.settle(range.inode, deadline)
             grants.fileDelegations.hurry()
         }
     }
+
+    /// Returns false on failure.
+    func perform(_ request: HeldLocks.Unlock, _ deadline: Deadline) -> Bool {
+        let done: Void? = try? held.perform(request, deadline) { (range) throws(FileError) in
+            try unlock(range, request.session, deadline)
+        }
+        return done != nil
+    }
+
+    typealias LockReply = (outcome: Outcome, notes: ReplyNotes?)
 
     /// Locks or unlocks a file, in the journal if it is delegated. Otherwise `prepare` precedes the
     /// request, and the reply has notes.
     func changeLocks(
         _ change: Change, of file: InodeID, in session: ClientSession, _ deadline: Deadline,
         prepare: () throws(FileError) -> Void = { () throws(FileError) in }
-    ) throws(FileError) -> (outcome: Outcome, notes: ReplyNotes?) {
+    ) throws(FileError) -> LockReply {
         if let outcome = try grants.delegations.make(change, deadline) { return (outcome, nil) }
         return try grants.delegations.locking(file, waits: change.isForJournals, deadline) {
             () throws(FileError) in
@@ -126,8 +136,8 @@ package final class Recalls: Sendable {
     }
 
     /// Leaves the release of a lock to the polling thread.
-    func unlockLater(_ hold: HeldLocks.Hold) {
-        held.queueUnlock(hold)
+    func unlockLater(_ unlock: HeldLocks.Unlock) {
+        held.queue(unlock)
         startPolling()
     }
 
@@ -193,10 +203,7 @@ package final class Recalls: Sendable {
 
     private func retryUnlocks() {
         let brief = briefDeadline
-        held.retryUnlocks { hold in
-            let deadline = isStalled(hold.handle.inode) ? brief : nextDeadline
-            return (try? unlock([hold.whole], hold.session, deadline)) != nil
-        }
+        held.retryUnlocks { perform($0, isStalled($0.range.inode) ? brief : nextDeadline) }
     }
 
     /// Registers the files that may have buffered writes with a new leader (K20). Returns false on

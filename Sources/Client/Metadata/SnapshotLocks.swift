@@ -31,9 +31,6 @@ final class SnapshotLocks: Sendable {
         }
         guard isGranted else { throw .busy }
     }
-    func owner(of file: HandleID) -> UInt64? {
-        holds.withLock { $0[file.inode]?.first { $0.file == file.number }?.lock.owner }
-    }
     func inherit(_ lock: FileLock, through file: HandleID) {
         holds.withLock { add(lock, through: file, to: &$0) }
     }
@@ -45,9 +42,7 @@ final class SnapshotLocks: Sendable {
     }
 
     private func add(_ lock: FileLock, through file: HandleID, to holds: inout [InodeID: [Hold]]) {
-        guard holds[lock.inode]?.contains(where: { $0.lock.owner == lock.owner }) != true else {
-            return
-        }
+        guard holds[lock.inode]?.contains(where: { $0.file == file.number }) != true else { return }
         let record = recovery?.add(.hold(handle: file.number, .none, lock))
         holds[lock.inode, default: []].append((lock, file.number, record))
     }

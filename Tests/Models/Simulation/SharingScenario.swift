@@ -24,6 +24,7 @@ final class SharingScenario: StoryScenario, Scenario, @unchecked Sendable {
     private enum Story: String, CaseIterable {
         case singleFiles, walk, mutualRecall, kernelLease, unusedGrant, openFiles, closedFile
         case handOver, interruptedLock, counter, largeDirectory, leasedTree, stalledWrite
+        case reusedOwner
     }
     /// Requests that run on timers, or that nobody waits for.
     private static let background: Set = [
@@ -60,6 +61,7 @@ final class SharingScenario: StoryScenario, Scenario, @unchecked Sendable {
         case .stalledWrite: lookUpStalledFile()
         case .handOver: handOverLock()
         case .interruptedLock: interruptWaiter()
+        case .reusedOwner: reuseOwner()
         case .counter: countUnderLock()
         case .largeDirectory: changeLargeDirectory()
         }
@@ -305,8 +307,13 @@ final class SharingScenario: StoryScenario, Scenario, @unchecked Sendable {
 
     // MARK: Locks
 
-    private func range(_ first: UInt64) -> FileLock {
-        FileLock(inode: handles[0].inode, flavour: .posix, owner: 1, first: first, last: first)
+    private func range(_ first: UInt64, through last: UInt64? = nil) -> FileLock {
+        FileLock(
+            inode: handles[0].inode, flavour: .posix, owner: 1, first: first, last: last ?? first)
+    }
+    /// Whether the other client has locked a byte.
+    private func isHeld(_ byte: UInt64, _ program: Program, _ file: OpenFile) throws -> Bool {
+        try program.files.obstacle(to: range(byte), through: file, Cancellation()) != nil
     }
     /// Both clients open a file, and the writer locks its first byte.
     private func lockFile() {
@@ -331,8 +338,9 @@ final class SharingScenario: StoryScenario, Scenario, @unchecked Sendable {
         lockFile()
         let cancellation = Cancellation()
         start(observer) { [self] program in
-            // With another range locked, the client cannot simply unlock all after a failure.
-            try program.lock(range(1), handles[1])
+            // The owner must keep another range, whichever of its handles has locked that.
+            let other = random.chance(1, of: 2) ? handles[1] : try program.open(0, in: .root)
+            try program.lock(range(1), other)
             do {
                 try program.lock(range(0), handles[1], cancellation)
                 reached.insert("granted-despite-interrupt")
@@ -346,11 +354,44 @@ final class SharingScenario: StoryScenario, Scenario, @unchecked Sendable {
         perform(writer) { [self] in try $0.files.unlock(range(0), Cancellation()) }
         finish(observer)
         perform(writer) { [self] program in
-            let holder = try program.files.obstacle(
-                to: range(0), through: handles[0], Cancellation())
-            expect(
-                (holder == nil) == reached.contains("interrupted"), "lock", "held: \(holder as Any)"
-            )
+            let held = try isHeld(0, program, handles[0])
+            expect(held != reached.contains("interrupted"), "lock", "held: \(held)")
+        }
+        wait(.seconds(8))
+        perform(writer) { [self] in
+            expect(try isHeld(1, $0, handles[0]), "lock", "the interrupt has ended another lock")
+        }
+    }
+
+    /// The writer's closed handle has bytes 0 to 2. Before its release, a new handle with the same
+    /// owner requests bytes 2 to 4. The observer may hold byte 4 until byte 2 is free.
+    private func reuseOwner() {
+        lockFile()
+        let waits = random.chance(1, of: 2)
+        perform(writer) { [self] program in
+            try program.lock(range(0, through: 2), handles[0])
+            handles.append(try program.open(0, in: .root))
+        }
+        if waits {
+            perform(observer) { [self] in try $0.lock(range(4), handles[1]) }
+            start(observer) { [self] program in
+                while try isHeld(2, program, handles[1]) { program.pause(20_000) }
+                try program.files.unlock(range(4), Cancellation())
+            }
+        }
+        start(writer) { [self] program in
+            program.pause(2_000)
+            try program.lock(range(2, through: 4), handles[2])
+        }
+        start(writer) { [self] program in
+            program.pause(4_000)
+            program.files.release(handles[0])
+        }
+        finish(writer)
+        finish(observer)
+        perform(observer) { [self] program in
+            let held = try (0..<6).filter { try isHeld($0, program, handles[1]) }
+            expect(held == [2, 3, 4], "lock", "the writer holds the bytes \(held)")
         }
     }
 

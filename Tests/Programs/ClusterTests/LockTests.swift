@@ -6,7 +6,7 @@ import Testing
     @Test("flock, fcntl and OFD locks have one holder in two mounts; a killed one leaves them free")
     func holders() throws { try checkOnTwoMounts("locks.holders") }
 
-    @Test("an flock survives the late release of a file that was closed before it")
+    @Test("a lock survives the late release of a file that was closed before it")
     func reopened() throws { try checkOnTwoMounts("locks.reopened") }
 
     @Test("SQLite loses no transaction of two mounts that write at the same time")

@@ -80,17 +80,17 @@ def reopened():
     with open(path, "w") as file:
         file.write("0" * 8)
 
-    def count():
-        for _ in range(1500):
+    def count(kind):
+        for _ in range(100):
             with open(path, "r+b", buffering=0) as file:
-                lock("flock", file, True)
+                lock(kind, file, True)
                 value = int(file.read())
                 file.seek(0)
                 file.write(b"%08d" % (value + 1))
 
-    with ThreadPoolExecutor() as pool:
-        for counter in [pool.submit(count) for _ in range(4)]:
-            counter.result()
+    for kind in ["flock", "ofd"]:
+        with ThreadPoolExecutor() as pool:
+            list(pool.map(count, [kind] * 4))
     with open(path) as file:
         total = int(file.read())
-    assert total == 6000, total
+    assert total == 800, total

@@ -2,7 +2,7 @@
 //
 // The kernel identifies each owner by a number. For POSIX locks it stands for the process's
 // descriptor table, and the locks end with FLUSH. For the others it stands for the open file, and
-// the locks end with RELEASE. An flock does not use that number: see `FileLocks.flockOwner`.
+// the locks end with RELEASE, by which time another open file may have the same number.
 
 import Base
 import CFuse
@@ -80,7 +80,7 @@ extension FuseOperations {
     ) {
         guard let file = handle(of: request, info)?.file else { return }
         let wish = FileLock(
-            inode: file.inode, flavour: .flock, owner: files.flockOwner(of: file),
+            inode: file.inode, flavour: .flock, owner: info.pointee.lock_owner,
             isExclusive: operation & LOCK_EX != 0,
             process: UInt32(truncatingIfNeeded: fuse_req_ctx(request.raw)!.pointee.pid))
         if operation & LOCK_UN != 0 { return unlock(request, wish) }
