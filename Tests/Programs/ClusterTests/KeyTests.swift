@@ -163,6 +163,7 @@ extension Cell {
             try cell.expect(8, "No such file", ["cat", "/outside"] + team)
             try cell.expect(8, "slip", ["cat", "/outside", "--key", cell.folder + "/slip"])
             try cell.expect(7, "Read-only", ["rm", "/outside"] + reader)
+            try cell.expect(7, "key is read-only", ["clone", "/outside", "/copy"] + reader)
             for words in [["status"], ["key", "token"], ["key", "rotate"], ["web"]] {
                 try cell.expect(7, "needs the cell's", words + team)
             }

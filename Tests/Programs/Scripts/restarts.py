@@ -386,6 +386,8 @@ def exclusive():
     (FOLDER / "rival").mkdir()
     rival = "mount", source, FOLDER / "rival", "-o"
     assert "for writers" in martlet(*rival, f"exclusive,key={key}", status=2)
+    assert "mounted read-only" in martlet(*rival, f"rw,key={key}")
+    martlet("umount", FOLDER / "rival")
     with Mount("single", "exclusive", source) as mount:
         mount.restart()
         (session,) = re.findall(r"client (\d+) has", martlet(*rival, "exclusive", status=1))

@@ -41,6 +41,9 @@ package struct TreeClone {
         var clone = TreeClone(of: found, service, progress)
         let place = try clone.locate(target).place
         let what = "cannot clone \(source.text) to \(target.text)"
+        if service.fileSystem.ownKey?.isReadOnly == true {
+            throw MartletError(file: .readOnly, what)
+        }
         if found.inode.isSnapshotList {
             throw MartletError(.usage, "\(what): name one of the snapshots in it")
         }

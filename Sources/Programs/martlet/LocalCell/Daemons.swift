@@ -106,7 +106,7 @@ struct Daemon: Sendable {
     {
         try LocalFile.makeDirectories(folder.folder(of: name))
         try LocalFile.makeDirectories(folder.path + "/pids")
-        for loss in lossRecord.take() { Warnings.report("the earlier mount on \(loss)") }
+        for loss in lossRecord.take() { MountPoint.reportEarlierLoss(loss) }
         // The daemon's folder must survive a power cut, or the data that it acknowledges is lost.
         try LocalFile.syncDirectory(folder.path)
         let process = try spawn(

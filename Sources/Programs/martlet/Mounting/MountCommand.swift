@@ -238,6 +238,11 @@ struct MountCommand: ParsableCommand {
             words + limited, inNewSession: false, address, point, settings)
         do throws(MartletError) {
             try Self.wait(for: process, toServe: point, said, seconds: seconds)
+            if settings.system.flags & UInt(MS_RDONLY) == 0,
+                point.entry?.options.contains("ro") == true
+            {
+                Warnings.report("\(point.path) is mounted read-only, because its key is read-only")
+            }
         } catch {
             guard settings.keepsTrying, error.status == .unreachable || error.status == .timedOut
             else { throw error }

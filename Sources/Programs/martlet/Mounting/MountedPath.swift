@@ -92,10 +92,18 @@ extension stat {
 }
 
 extension MountPoint {
+    private static let reportedLosses = Locked<Set<String>>([])
+
+    /// Reports "PATH: LOSS" once, although both a guard and a `LossRecord` may have it.
+    static func reportEarlierLoss(_ loss: String) {
+        guard reportedLosses.withLock({ $0.insert(loss).inserted }) else { return }
+        Warnings.report("the earlier mount on \(loss)")
+    }
+
     /// Prepares for a new mount. Nothing else would report the loss of a dead mount afterwards.
     func replaceDeadMount() throws(MartletError) {
         if isMartlet, let loss = entry.flatMap(MountGuard.loss) {
-            Warnings.report("the earlier mount on \(path): \(loss)")
+            Self.reportEarlierLoss("\(path): \(loss)")
         }
         do throws(MountError) { try makeFree() } catch { throw MartletError(error) }
     }
