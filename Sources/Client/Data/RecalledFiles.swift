@@ -2,7 +2,7 @@
 
 package import Base
 package import ClientMetadata
-package import ClientPure
+import ClientPure
 package import ClientSessions
 import Platform
 
@@ -105,11 +105,8 @@ package struct RecalledFiles: OpenFiles {
         return true
     }
 
-    package func adopt(_ attributes: Attributes, _ layout: Layout) -> CacheTag? {
-        table.node(attributes.inode)?.change { state in
-            state.adopt(attributes, layout, chunks: 0)
-            return state.validity.tag
-        }
+    package func adopt(_ attributes: Attributes, _ layout: Layout) {
+        table.node(attributes.inode)?.change { $0.adopt(attributes, layout, chunks: 0) }
     }
 
     package func noteLostWriter() { data.invalidations.noteLostWriter() }

@@ -3,7 +3,7 @@
 
 import Base
 package import ClientMetadata
-import ClientPure
+package import ClientPure
 package import ClientSessions
 import Logging
 import Platform
@@ -67,6 +67,21 @@ package final class Revalidator: Sendable {
             guard case .done = outcome else { return state.pages.retention.markOutdated() }
             state.pages.retention.confirm()
         }
+    }
+
+    /// Discards the cached blocks if a commit of this client has hidden a write of an earlier
+    /// holder of a lock that was just granted (K8). Returns the tag of the blocks that are valid.
+    package func confirm(afterLocking file: OpenFile, _ deadline: Deadline) -> CacheTag {
+        let node = file.node
+        if node.inspect({ $0.validity.validatedChange < $0.attributes.changed }) {
+            do throws(FileError) {
+                try data.files.refresh([node], deadline)
+            } catch {
+                clientLog.debug("cannot confirm the cached blocks of a locked file: \(error)")
+                node.change { $0.discardContent() }
+            }
+        }
+        return node.inspect { $0.validity.tag }
     }
 
     /// Whether the pages show all writes of the earlier holders of a lock that was just granted.

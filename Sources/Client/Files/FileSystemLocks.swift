@@ -9,12 +9,13 @@ import Logging
 import Platform
 
 extension FileSystem {
-    /// Acquires a lock. Returns whether the kernel's pages of the file may be older than the lock.
+    /// Acquires a lock. Calls `dropPages` if the kernel's pages may be older than the lock.
     /// Errors: busy (held by another owner), inUse (K51), noLocks, io (a lock was lost),
     /// interrupted, timedOut.
     package func lock(
-        _ wish: FileLock, through file: OpenFile, waits: Bool, _ cancellation: Cancellation
-    ) throws(FileError) -> Bool {
+        _ wish: FileLock, through file: OpenFile, waits: Bool, _ cancellation: Cancellation,
+        dropPages: () -> Void = {}
+    ) throws(FileError) {
         if locks.hasLost(file.id) { throw .io }
         if !file.inode.isHistorical {
             try data.files.reopenIfExpired(file.node, deadline(cancellation))
@@ -24,13 +25,19 @@ extension FileSystem {
         if database != nil {
             wish.needsSoleSession = try masters.isUpgraded(deadline(cancellation))
         }
+        let isShared: Bool
         do throws(FileError) {
-            return try locks.lock(wish, through: file.id, waits: waits, in: file.node.session) {
+            isShared = try locks.lock(wish, through: file.id, waits: waits, in: file.node.session) {
                 deadline(cancellation)
             }
         } catch {
             if error == .inUse, let database { logRefusal(of: file.inode, database) }
             throw error
+        }
+        guard isShared else { return }
+        let tag = revalidator.confirm(afterLocking: file, deadline(cancellation))
+        locks.refreshPages(of: file.id, to: tag) {
+            if !revalidator.keepsPages(afterLocking: file) { dropPages() }
         }
     }
 

@@ -238,9 +238,9 @@ package final class KernelFiles: Sendable {
         _ wish: FileLock, through file: OpenFile, waits: Bool, _ cancellation: Cancellation
     ) throws(FileError) {
         if !wish.isExclusive { writeMappedPages(under: wish) }
-        let mayBeStale = try client.lock(wish, through: file, waits: waits, cancellation)
-        guard mayBeStale, !client.revalidator.keepsPages(afterLocking: file) else { return }
-        order.invalidateNow(file)
+        try client.lock(wish, through: file, waits: waits, cancellation) {
+            order.invalidateNow(file)
+        }
     }
 
     package func unlock(_ range: FileLock, _ cancellation: Cancellation) throws(FileError) {

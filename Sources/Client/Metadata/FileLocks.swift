@@ -1,7 +1,7 @@
 // Acquires and releases the locks of applications (K8) and the right to append (K7).
 
 package import Base
-import ClientPure
+package import ClientPure
 package import ClientSessions
 import FileTree
 import Wire
@@ -42,13 +42,13 @@ package final class FileLocks: Sendable {
     }
 
     /// Requests a lock, repeatedly if `waits`. Each request has its own deadline, because another
-    /// owner may hold the lock indefinitely. Returns the file's cache tag if the masters have
-    /// granted the lock, and nil for a delegation. Errors: busy (held by another owner), inUse
+    /// owner may hold the lock indefinitely. Returns true if the masters have granted
+    /// the lock, and false for a delegation. Errors: busy (held by another owner), inUse
     /// (K51), noLocks, stale, io, interrupted, timedOut.
     private func acquire(
         _ wish: FileLock, for hold: HeldLocks.Hold?, waits: Bool, _ session: ClientSession,
         _ deadline: () -> Deadline
-    ) throws(FileError) -> CacheTag? {
+    ) throws(FileError) -> Bool {
         func send() throws(FileError) -> Recalls.LockReply {
             try recalls.changeLocks(
                 .lock(wish, waits: waits), of: wish.inode, in: session, deadline())
@@ -71,7 +71,8 @@ package final class FileLocks: Sendable {
             let isLocal = reply.notes == nil
             switch reply.outcome {
             case .opened(let attributes, let layout):
-                return isLocal ? nil : recalls.files.adopt(attributes, layout)
+                if !isLocal { recalls.files.adopt(attributes, layout) }
+                return !isLocal
             case .held: break
             default: throw .io
             }
@@ -84,7 +85,7 @@ package final class FileLocks: Sendable {
         }
     }
 
-    /// Returns whether the kernel's pages of the file may be older than the lock.
+    /// Returns whether another client may have held the lock before.
     package func lock(
         _ wish: FileLock, through file: HandleID, waits: Bool, in session: ClientSession,
         _ deadline: () -> Deadline
@@ -101,8 +102,7 @@ package final class FileLocks: Sendable {
             of: file.inode, endsLeases: false)
         for pending in held.willAcquire(hold) { release(pending) }
         do throws(FileError) {
-            let tag = try acquire(wish, for: hold, waits: waits, session, deadline)
-            return tag.map { held.adopt($0, of: file.inode) } ?? false
+            return try acquire(wish, for: hold, waits: waits, session, deadline)
         } catch {
             held.remove(file.inode) { $0.handle == file && $0.isOf(wish) && $0.ranges.isEmpty }
             // The lock may have been granted although no reply came.
@@ -111,6 +111,11 @@ package final class FileLocks: Sendable {
             }
             throw error
         }
+    }
+
+    /// Calls `refresh` if the kernel's pages of a locked file may be older than `tag`.
+    package func refreshPages(of file: HandleID, to tag: CacheTag, _ refresh: () -> Void) {
+        held.once(for: tag, of: file.inode, refresh)
     }
 
     /// Unlocking a range that is not locked is not an error.

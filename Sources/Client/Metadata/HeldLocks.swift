@@ -169,9 +169,11 @@ final class HeldLocks: Sendable {
         if mayBeAwaited { state.wakeAll() }
     }
 
-    /// Notes the tag that came with a lock. Returns whether the kernel's pages may be older.
-    func adopt(_ tag: CacheTag, of inode: InodeID) -> Bool {
-        state.withLock { $0.tags.updateValue(tag, forKey: inode) != tag }
+    /// Calls `refresh` unless a call for this tag has finished since the file was first locked.
+    func once(for tag: CacheTag, of inode: InodeID, _ refresh: () -> Void) {
+        guard state.withLock({ $0.tags[inode] }) != tag else { return }
+        refresh()
+        state.withLock { if $0.holds[inode] != nil { $0.tags[inode] = tag } }
     }
 
     /// Records a lock of an earlier process. Only the masters know its ranges.

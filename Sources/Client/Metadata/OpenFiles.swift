@@ -2,7 +2,6 @@
 // writes under it are settled, so a recall has to reach the open files.
 
 package import Base
-package import ClientPure
 package import ClientSessions
 
 /// How this client uses one open file.
@@ -69,8 +68,8 @@ package protocol OpenFiles: Sendable {
         _ inodes: [InodeID], in session: ClientSession, _ deadline: Deadline,
         adopt: ([InodeID]) throws(FileError) -> Bool
     ) throws(FileError) -> Bool
-    /// Applies the state that came with a lock. Returns the tag of the cached content.
-    func adopt(_ attributes: Attributes, _ layout: Layout) -> CacheTag?
+    /// Applies the state that came with a lock.
+    func adopt(_ attributes: Attributes, _ layout: Layout)
     /// A client that could write has fallen silent.
     func noteLostWriter()
     /// Uncommitted changes of these inodes, and of names in these directories, are lost.

@@ -114,7 +114,7 @@ final class NamesProgram: SimProgram, @unchecked Sendable {
             guard locked[wish] == nil else { throw .busy }
             let file = try files.open(inode, options: OpenOptions(read: true)).0
             do throws(FileError) {
-                _ = try files.lock(wish, through: file, waits: false, Cancellation())
+                try files.lock(wish, through: file, waits: false, Cancellation())
             } catch {
                 files.release(file)
                 throw error

@@ -247,7 +247,7 @@ extension PromisesScenario {
             }
             // Even a request that does not wait gets the lock.
             let file = try program.open(-1, in: .root)
-            _ = try program.files.lock(held.lock, through: file, waits: false, Cancellation())
+            try program.files.lock(held.lock, through: file, waits: false, Cancellation())
         }
         expect(world.now < latest, "long-wait", "\(world.now - latest) too long")
         // The file that was closed last is the most likely one to be in the writer's memory only.

@@ -56,7 +56,7 @@ final class PromisesProgram: SimProgram, @unchecked Sendable {
     func lock(_ range: FileLock, _ file: OpenFile, _ cancellation: Cancellation = Cancellation())
         throws
     {
-        _ = try files.lock(range, through: file, waits: true, cancellation)
+        try files.lock(range, through: file, waits: true, cancellation)
     }
 
     func list(_ directory: InodeID) throws -> [DirectoryEntry] {

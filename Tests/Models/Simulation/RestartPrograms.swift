@@ -110,7 +110,7 @@ final class RangeLocker: RestartProgram {
             }
         }
         return KernelCall(name: "lock") { [handle] in
-            _ = try $0.files.lock(lock, through: $0.file(handle), waits: false, Cancellation())
+            try $0.files.lock(lock, through: $0.file(handle), waits: false, Cancellation())
         } reply: { [self] error in
             let isFree = range.allSatisfy {
                 held[1 - owner][$0].map { !$0 && !lock.isExclusive } ?? true

@@ -24,7 +24,7 @@ final class SharingScenario: StoryScenario, Scenario, @unchecked Sendable {
     private enum Story: String, CaseIterable {
         case singleFiles, walk, mutualRecall, kernelLease, unusedGrant, openFiles, closedFile
         case handOver, interruptedLock, counter, largeDirectory, leasedTree, stalledWrite
-        case reusedOwner
+        case reusedOwner, hiddenWrite
     }
     /// Requests that run on timers, or that nobody waits for.
     private static let background: Set = [
@@ -62,6 +62,7 @@ final class SharingScenario: StoryScenario, Scenario, @unchecked Sendable {
         case .handOver: handOverLock()
         case .interruptedLock: interruptWaiter()
         case .reusedOwner: reuseOwner()
+        case .hiddenWrite: readBehindOwnCommit()
         case .counter: countUnderLock()
         case .largeDirectory: changeLargeDirectory()
         }
@@ -392,6 +393,29 @@ final class SharingScenario: StoryScenario, Scenario, @unchecked Sendable {
         perform(observer) { [self] program in
             let held = try (0..<6).filter { try isHeld($0, program, handles[1]) }
             expect(held == [2, 3, 4], "lock", "the writer holds the bytes \(held)")
+        }
+    }
+
+    /// The writer's commit follows the observer's, so its reply shows no change by another client.
+    private func readBehindOwnCommit() {
+        lockFile()
+        let far = Limits.block + random.below(100)
+        let before = Program.content(0, length: 2 * Limits.block)
+        perform(writer) { [self] program in
+            try program.write(before, to: handles[0])
+            try program.files.syncAll()
+            expect(try program.read(handles[0]) == before, "lock", "the content differs")
+        }
+        perform(observer) { [self] program in
+            try program.lock(range(1), handles[1])
+            try program.write([0], to: handles[1], at: far)
+        }
+        perform(writer) { [self] in try $0.write([0], to: handles[0]) }
+        perform(observer) { [self] in try $0.files.unlock(range(1), Cancellation()) }
+        perform(writer) { [self] program in
+            try program.files.unlock(range(0), Cancellation())
+            try program.lock(range(1), handles[0])
+            expect(try program.read(handles[0])[far] == 0, "lock", "the holder reads old data")
         }
     }
 

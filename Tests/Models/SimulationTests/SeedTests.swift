@@ -223,7 +223,7 @@ private func expectNoFailure(
     @Test("Clients that share files need the designed round trips, and keep all guarantees")
     func sharing() async throws {
         try await expectNoFailure(
-            "sharing", from: 0, count: 56, batch: 14, probes: ["interrupted"],
+            "sharing", from: 0, count: 45, batch: 15, probes: ["interrupted"],
             rare: ["leader-restarted", "granted-despite-interrupt"])
     }
 

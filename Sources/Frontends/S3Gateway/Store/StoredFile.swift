@@ -56,7 +56,7 @@ package final class StoredFile {
             inode: handle.inode, flavour: .posix, owner: handle.number, first: range.lowerBound,
             last: range.upperBound)
         do {
-            _ = try fileSystem.lock(lock, through: handle, waits: false, Cancellation())
+            try fileSystem.lock(lock, through: handle, waits: false, Cancellation())
             return true
         } catch FileError.busy, FileError.noLocks {
             return false
