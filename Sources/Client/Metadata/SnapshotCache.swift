@@ -102,6 +102,8 @@ final class SnapshotCache: Sendable {
     var lastListed: [InodeID] { state.withLock { $0.lastListed } }
     func record(_ permissions: [(InodeID, SnapshotPermission?)], asked: Instant) {
         state.withLock { state in
+            // Answers that have expired on arrival would be requested again for each directory.
+            if BootClock.now() - asked > Self.term { state.lastListed = [] }
             for (inode, found) in permissions {
                 state.guards.set(inode, to: (found?.isUnchanged != true, asked))
             }

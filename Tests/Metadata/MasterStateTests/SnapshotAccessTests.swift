@@ -29,8 +29,8 @@ extension VolumeCell {
     fileprivate func permission(_ path: String, _ scope: UserScope) -> SnapshotPermission? {
         let name = [UInt8](name: String(path.split(separator: "/").last ?? ""))
         return find(path).flatMap {
-            tree.permission(
-                for: SnapshotObject($0, name: name), in: scope, key: nil, session: .none)
+            tree.permissions(
+                for: [SnapshotObject($0, name: name)], in: scope, key: nil, session: .none)[0]
         }
     }
     /// Whether the owner, a member of the group and a stranger may read.
@@ -43,6 +43,23 @@ extension VolumeCell {
     private let all: [Bool?] = [true, true, true]
     private let group: [Bool?] = [true, true, false]
     private let alone: [Bool?] = [true, false, false]
+
+    @Test("One query for many directories finds those below a changed one, in any order")
+    func manyDirectories() throws {
+        var volume = VolumeCell.upgraded()
+        var chain = [volume.directory("d")]
+        for _ in 1..<6 { chain.append(volume.directory("d", in: chain[chain.count - 1])) }
+        volume.snapshot("a")
+        volume.chmod(chain[3], 0o700)
+        for depths in [[0, 1, 2, 3, 4, 5], [5, 4, 3, 2, 1, 0], [2, 5, 0, 3, 3, 1]] {
+            let objects = try depths.map { depth in
+                let path = "d/.snapshots/a" + String(repeating: "/d", count: depth)
+                return SnapshotObject(try #require(volume.find(path)), name: [])
+            }
+            let found = volume.tree.permissions(for: objects, in: owner, key: nil, session: .none)
+            #expect(found.map { $0?.isUnchanged } == depths.map { $0 < 3 })
+        }
+    }
 
     @Test("A file that is closed, moved out of reach or replaced is closed in its snapshots")
     func livePermissions() throws {

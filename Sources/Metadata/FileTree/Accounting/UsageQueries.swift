@@ -65,8 +65,8 @@ extension TreeAccess {
             guard mayList(try enter(directory.listedDirectory)) else { throw .accessDenied }
         } else {
             let object = SnapshotObject(directory, name: [])
-            guard let found = tree.permission(for: object, in: scope, key: key, session: session)
-            else { throw .stale }
+            let all = tree.permissions(for: [object], in: scope, key: key, session: session)
+            guard let found = all[0] else { throw .stale }
             guard found.rights.contains([.read, .search]) else { throw .accessDenied }
         }
         let limit = UInt32(clamping: bytes / (Self.entrySize + Limits.nameLength) - 1)

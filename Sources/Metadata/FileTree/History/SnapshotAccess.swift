@@ -14,12 +14,10 @@ private struct SnapshotAccess {
     /// The inodes whose permissions the client has checked, and that have no others now. They are
     /// not checked again, because a mount cannot learn the groups of a process in a container.
     private var checked: Set<InodeID> = []
-    private(set) var isUnchanged: Bool
     private var tree: FileTree { view.tree }
 
     init(_ view: SnapshotView, _ object: InodeVersion, _ scope: UserScope, base: InodeID) {
         (self.view, self.object, self.scope, self.base) = (view, object, scope, base)
-        isUnchanged = object.record.kind == .directory
         var path = [object]
         if object.inode != view.root, object.parents.count == 1 {
             path += view.directories(from: object.parents[0])
@@ -27,14 +25,8 @@ private struct SnapshotAccess {
         for old in path {
             let now = tree.liveVersion(of: old.inode)
             if now?.hasPermissions(of: old) != false { checked.insert(old.inode) }
-            if now?.hasPermissions(of: old) != true { isUnchanged = false }
             // A path through the snapshots of a moved directory bypasses its old ancestors.
-            if let now, old.record.kind == .directory, old.inode != view.root,
-                now.parents != old.parents
-            {
-                isUnchanged = false
-                break
-            }
+            if let now, view.isMoved(old, to: now) { break }
         }
     }
 
@@ -120,6 +112,31 @@ extension SnapshotView {
         return found
     }
 
+    fileprivate func isMoved(_ old: InodeVersion, to now: InodeVersion) -> Bool {
+        old.record.kind == .directory && old.inode != root && now.parents != old.parents
+    }
+
+    /// Whether a directory and those above it have kept their permissions and their places. `known`
+    /// has the answers for other directories, so that a query visits each of them once.
+    fileprivate func isUnchanged(_ object: InodeVersion, known: inout [InodeID: Bool]) -> Bool {
+        guard object.record.kind == .directory else { return false }
+        var (path, next, result) = ([InodeVersion](), Optional(object), true)
+        while let old = next, path.count < Limits.symlinkTarget {
+            if let found = known[old.inode.inSnapshot(id)] {
+                result = found
+                break
+            }
+            path.append(old)
+            next = old.inode == root ? nil : version(old.parents[0])
+        }
+        for old in path.reversed() {
+            let now = result ? tree.liveVersion(of: old.inode) : nil
+            result = now.map { $0.hasPermissions(of: old) && !isMoved(old, to: $0) } ?? false
+            known[old.inode.inSnapshot(id)] = result
+        }
+        return result
+    }
+
     /// What the live tree leaves of the rights on an object. If the object is removed, the nearest
     /// of its directories that still exists must be searchable.
     fileprivate func presentRights(on object: InodeVersion, _ live: (InodeID) -> Rights) -> Rights {
@@ -144,22 +161,28 @@ extension FileTree {
         return (view, version)
     }
 
-    /// What a user may do with an object, if its attributes and those of its path allow that too.
-    /// Nil if the object is in no snapshot, or outside the key's directory.
-    package func permission(
-        for object: SnapshotObject, in scope: UserScope, key: ClientKey?, session: SessionID
-    ) -> SnapshotPermission? {
-        guard let (view, version) = snapshotObject(object.inode) else { return nil }
-        var granted = Rights.all
-        if let key {
-            guard let rights = rights(on: object.inode, with: key, by: session) else { return nil }
-            granted = rights
-        }
+    /// What a user may do with each object, if its attributes and those of its path allow that too.
+    /// Nil for an object that is in no snapshot, or outside the key's directory.
+    package func permissions(
+        for objects: [SnapshotObject], in scope: UserScope, key: ClientKey?, session: SessionID
+    ) -> [SnapshotPermission?] {
         let start = scope.base == .root ? key?.root ?? .root : scope.base
         let base = snapshotObject(start)?.version.inode ?? start
-        let access = SnapshotAccess(view, version, scope, base: base)
-        if scope.user != 0 { granted.formIntersection(access.rights(name: object.name)) }
-        return SnapshotPermission(rights: granted, isUnchanged: access.isUnchanged)
+        var known: [InodeID: Bool] = [:]
+        return objects.map { object in
+            guard let (view, version) = snapshotObject(object.inode) else { return nil }
+            var granted = Rights.all
+            if let key {
+                guard let own = rights(on: object.inode, with: key, by: session) else { return nil }
+                granted = own
+            }
+            if scope.user != 0 {
+                let access = SnapshotAccess(view, version, scope, base: base)
+                granted.formIntersection(access.rights(name: object.name))
+            }
+            return SnapshotPermission(
+                rights: granted, isUnchanged: view.isUnchanged(version, known: &known))
+        }
     }
 
     /// What the live tree leaves of a key's rights on an object in a snapshot.

@@ -77,7 +77,7 @@ struct VolumeReport {
         case .stripe(let layer): return .isInUse(tree.holds(layer))
         case .permissions(let objects, let scope):
             return .permissions(
-                objects.map { tree.permission(for: $0, in: scope, key: key, session: session) })
+                tree.permissions(for: objects, in: scope, key: key, session: session))
         case .hiddenChunks(let files, let first):
             return .hiddenChunks(
                 try tree.hiddenChunks(of: files, from: first, limit: VolumeQuery.page))
