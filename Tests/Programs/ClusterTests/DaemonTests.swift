@@ -41,6 +41,11 @@ import Testing
                     readText(log).contains("reopened the log")
                 }
             }
+            // After a crash, Swift's runtime waits for each thread that does not block SIGUSR1.
+            let masks = try run(["sh", "-c", "grep -h SigBlk /proc/\(running.pid)/task/*/status"])
+            for mask in masks.output.split(separator: "\n") {
+                #expect(try #require(UInt64(mask.suffix(16), radix: 16)) >> (SIGUSR1 - 1) & 1 == 1)
+            }
             for number in [SIGPIPE, SIGUSR2] { running.signal(number) }
             running.signal(SIGTERM)
             #expect(try running.wait(limit: 20).status == 0)

@@ -10,6 +10,7 @@ enum MountSignals {
     static let wakeReader = SIGUSR2
     private static let ending = [SIGTERM, SIGINT]
     private static let reopening = [SIGHUP, SIGUSR1]
+    private static let source = SignalSource(ending + reopening)
 
     /// Must be called before any thread starts.
     static func block() {
@@ -38,11 +39,7 @@ enum MountSignals {
     }
 
     /// Waits for a signal that ends the mount or reopens its log.
-    static func next() -> Int32 {
-        var (signals, number) = (set(ending + reopening), 0 as Int32)
-        while sigwait(&signals, &number) != 0 {}
-        return number
-    }
+    static func next() -> Int32 { source.next() }
     static func reopensLog(_ number: Int32) -> Bool { reopening.contains(number) }
 
     /// Changes the mask of the calling thread.
@@ -51,7 +48,7 @@ enum MountSignals {
         pthread_sigmask(how, &signals, nil)
     }
 
-    private static func set(_ numbers: [Int32]) -> sigset_t {
+    static func set(_ numbers: [Int32]) -> sigset_t {
         var signals = sigset_t()
         sigemptyset(&signals)
         for number in numbers { sigaddset(&signals, number) }

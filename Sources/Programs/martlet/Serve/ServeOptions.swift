@@ -7,6 +7,7 @@ import Logging
 import MartletAdmin
 import MartletKit
 import Master
+import Mount
 import Node
 import Transport
 import Wire
@@ -163,16 +164,13 @@ struct ServeOptions: ParsableArguments {
     }
 }
 
-private func awaitedSignals() -> sigset_t {
-    var signals = sigset_t()
-    sigemptyset(&signals)
-    for number in [SIGTERM, SIGINT, SIGHUP, SIGUSR1] { sigaddset(&signals, number) }
-    return signals
-}
+private let awaitedSignals = [SIGTERM, SIGINT, SIGHUP, SIGUSR1]
 
 /// Must precede the start of any thread, so that only `waitForEndingSignal` gets these signals.
 func blockAwaitedSignals() {
-    var signals = awaitedSignals()
+    var signals = sigset_t()
+    sigemptyset(&signals)
+    for number in awaitedSignals { sigaddset(&signals, number) }
     pthread_sigmask(SIG_BLOCK, &signals, nil)
     for number in [SIGPIPE, SIGUSR2] { signal(number, SIG_IGN) }
 }
@@ -180,11 +178,11 @@ func blockAwaitedSignals() {
 /// Waits for SIGTERM or SIGINT. SIGHUP and SIGUSR1 open the log again, as whoever rotates logs
 /// expects; but where the log is a terminal, SIGHUP says that it is gone.
 @discardableResult func waitForEndingSignal(_ logger: Logger) -> Int32 {
-    var signals = awaitedSignals()
+    let signals = SignalSource(awaitedSignals)
     var number: Int32 = 0
     let isOnTerminal = isatty(2) == 1
     while true {
-        guard sigwait(&signals, &number) == 0 else { continue }
+        number = signals.next()
         guard number == SIGUSR1 || number == SIGHUP && !isOnTerminal else { break }
         reopenLog()
         logger.info("reopened the log", metadata: ["signal": "\(number)"])

@@ -1,5 +1,6 @@
 #define FUSE_USE_VERSION 314
 #include <fuse3/fuse_lowlevel.h>
+#include <sys/signalfd.h>
 
 // Servers and commands also build with an older libfuse. A mount refuses to start in such a build,
 // before it would call the function that is missing there.
