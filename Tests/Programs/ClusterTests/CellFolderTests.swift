@@ -143,6 +143,15 @@ import Testing
         #expect(!readText(cell.path + "/cell.json").contains("chunkserver-4"))
     }
 
+    @Test("`up` does not repeat a mount that has never worked")
+    func failedMount() throws {
+        let cell = try Cell()
+        defer { cell.remove() }
+        let up = ["up", cell.path, "--masters", "1", "--chunkservers", "1"]
+        #expect(try cell.attempt(up + ["--mount", cell.mount, "-o", "key=/missing"]).status == 1)
+        #expect(try !run([Cell.program] + up).output.contains("mounted"))
+    }
+
     /// A copy does not take the processes of the cell for its own, nor runs beside it.
     private func copy(_ cell: Cell) throws {
         let copy = cell.folder + "/copy"

@@ -80,6 +80,7 @@ struct Up: ParsableCommand {
         try LocalFile.syncDirectory(folder.path.directoryPart)
         try folder.lock()
         let isNew = !folder.isCell
+        let earlierMount = try isNew ? nil : folder.description().mount
         var description =
             isNew
             ? try given.make(in: folder) : try given.grow(try folder.description(), in: folder)
@@ -96,6 +97,12 @@ struct Up: ParsableCommand {
             try starter.startMount(isWritable: lacks.isEmpty)
         } catch {
             if isNew { starter.undo() }
+            // A later `up` must not repeat a mount that has never worked.
+            if mount != nil {
+                description = starter.description
+                description.mount = earlierMount
+                try folder.write(description)
+            }
             throw error
         }
         description = starter.description
