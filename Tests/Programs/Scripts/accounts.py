@@ -117,9 +117,11 @@ def quotas_of_tools():
     assert usage("/tools")[ANN] == (2 * MIB, 3)
 
     martlet("volume", "set", "/tools", "--changes", "3d,2M")
+    martlet("snapshot", "schedule", "/tools", "--nested")
     martlet("volume", "create", "/mirror")
     martlet("volume", "replicate", "/tools", "--to", f"{CELL}:/mirror")
     martlet("volume", "promote", "/mirror")
+    assert report("volume", "list", "/mirror")["volumes"][0]["nested_schedule"]
     assert report("quota", "list", "/mirror")["owners"][0]["quota_bytes"] == 2 * MIB
     assert (
         report("volume", "list", "/mirror")["volumes"][0]["changes_limit_bytes"]

@@ -5,7 +5,7 @@ package import Base
 package import MartletKit
 package import Wire
 
-private struct Accounts: Hashable, Listed {
+private struct Supplement: Hashable, Listed {
     struct Quota: Hashable, Listed {
         var owner: FileOwner
         var quota: OwnerQuota
@@ -14,8 +14,10 @@ private struct Accounts: Hashable, Listed {
     }
     var changes: ChangeRetention
     var quotas: [Quota]
+    var schedulesNested: Bool
 
-    static let fields = Fields(Self.init, Field(\.changes), Field(\.quotas))
+    static let fields = Fields(
+        Self.init, Field(\.changes), Field(\.quotas), Field(\.schedulesNested))
 }
 
 /// The settings of the source, or of one of its nested volumes.
@@ -25,7 +27,7 @@ package struct SourceSettings: Hashable, Listed {
     var settings: VolumeSettings
     var schedule: VolumeSchedule
     /// The stored form has these in a second list, which release 0.3.0 neither writes nor reads.
-    fileprivate var accounts = Accounts(changes: .off, quotas: [])
+    fileprivate var supplement = Supplement(changes: .off, quotas: [], schedulesNested: false)
 
     package static let fields = Fields(
         { Self(names: $0, settings: $1, schedule: $2) }, Field(\Self.names), Field(\Self.settings),
@@ -51,10 +53,10 @@ package struct SourceSettings: Hashable, Listed {
                 settings: settings, schedule: status.volume.schedule)
             if let history = histories[status.volume.id] {
                 let quotas = try service.owners(in: status).filter { $0.own != OwnerQuota() }
-                result.accounts = Accounts(
-                    changes: history.retention,
-                    quotas: quotas.map { .init(owner: $0.owner, quota: $0.own) })
+                result.supplement.changes = history.retention
+                result.supplement.quotas = quotas.map { .init(owner: $0.owner, quota: $0.own) }
             }
+            result.supplement.schedulesNested = status.volume.schedulesNested
             return result
         }
     }
@@ -86,12 +88,16 @@ package struct SourceSettings: Hashable, Listed {
         }
         new.keepDeletedSeconds = settings.keepDeletedSeconds ?? new.keepDeletedSeconds
         new.snapshotDirectory = settings.snapshotDirectory ?? new.snapshotDirectory
+        // This goes first, or the volume would at once take a snapshot of all nested ones.
+        if supplement.schedulesNested {
+            try service.perform(.scheduleNested(volume.id, true), target.path.name)
+        }
         try service.perform(.schedule(volume.id, volume.schedule), target.path.name)
         try service.perform(.configure(volume.id, new), target.path.name)
-        if accounts.changes.isOn {
-            try service.perform(.keepChanges(volume.id, accounts.changes), target.path.name)
+        if supplement.changes.isOn {
+            try service.perform(.keepChanges(volume.id, supplement.changes), target.path.name)
         }
-        for entry in accounts.quotas {
+        for entry in supplement.quotas {
             try service.perform(.limitOwner(volume.id, entry.owner, entry.quota), target.path.name)
         }
     }
@@ -106,8 +112,8 @@ extension VolumeService {
         var reader = ByteReader(bytes)
         return try describing(what) {
             var all = try bytes.isEmpty ? [] : [SourceSettings](from: &reader)
-            let accounts = try reader.remaining == 0 ? [] : [Accounts](from: &reader)
-            for (index, found) in zip(all.indices, accounts) { all[index].accounts = found }
+            let supplement = try reader.remaining == 0 ? [] : [Supplement](from: &reader)
+            for (index, found) in zip(all.indices, supplement) { all[index].supplement = found }
             return all
         }
     }
@@ -115,12 +121,12 @@ extension VolumeService {
     package func keep(_ settings: [SourceSettings], for mirror: VolumeStatus) throws(MartletError) {
         func encoded(_ all: [SourceSettings]) -> [UInt8] {
             var writer = ByteWriter()
-            if !all.isEmpty { writer.put(all, all.map(\.accounts)) }
+            if !all.isEmpty { writer.put(all, all.map(\.supplement)) }
             return writer.bytes
         }
         var (settings, what) = (settings, "the source's settings are not stored")
         if encoded(settings).count > VolumeChange.settingsBytes {
-            for index in settings.indices { settings[index].accounts.quotas = [] }
+            for index in settings.indices { settings[index].supplement.quotas = [] }
             guard encoded(settings).count <= VolumeChange.settingsBytes else {
                 return Warnings.report("\(what): it has too many nested volumes")
             }
