@@ -47,7 +47,8 @@ package enum StorageError: Error, Hashable, Sendable, CustomStringConvertible {
         case EROFS:
             // The kernel also makes a damaged file system read-only.
             "; if `dmesg` shows errors of this file system, repair or replace the disk. Otherwise "
-                + "mount it read-write and, under systemd, add it to the service's ReadWritePaths"
+                + "mount it read-write. Under systemd, run `systemctl daemon-reload`, which adds "
+                + "each --disk to the service's ReadWritePaths"
         default: ""
         }
     }
