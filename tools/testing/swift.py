@@ -32,7 +32,7 @@ UNIT_TESTS_READ = (*SIMULATOR, "Tests/Models/Exploration", "Tests/Shared/Vectors
 CLUSTER_TESTS_READ = (
     *("Tests/Programs/Scripts/run.py", "Tests/Programs/Scripts/support.py"),
     *("Tests/Programs/Released", "Tests/Programs/S3", "tools/bench/lib/s3_client.py"),
-    *(f"tools/testing/{name}" for name in ("lossyfs", "reconnect", "workload")),
+    *(f"tools/testing/{name}" for name in ("list-tree", "lossyfs", "reconnect", "workload")),
     *(f"tools/checks/check-{name}" for name in ("alike", "coherence", "volumes")),
     *(f"tools/checks/{name}" for name in ("concurrency.py", "shrinking.py", "volume_model")),
     "tools/monitoring",

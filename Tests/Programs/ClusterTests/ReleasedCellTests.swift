@@ -5,14 +5,6 @@ import Glibc
 import Testing
 
 @Suite(.serialized) struct ReleasedCellTests {
-    /// A line for each name, for each content and for each extended attribute.
-    private static let list = """
-        cd "$0" && export LC_ALL=C TZ=UTC
-        find . -mindepth 1 -print0 | sort -z | xargs -0 stat -c '%N %f %u %g %h %t:%T %y'
-        find . -type f -print0 | sort -z | xargs -0 sha256sum
-        find . -mindepth 1 -print0 | sort -z | xargs -0 getfattr -hd -m - -e hex
-        """
-
     private func unpack(_ archive: String) throws -> Cell {
         let cell = try Cell()
         try run(["tar", "-xf", "\(sources)/Tests/Programs/Released/\(archive)", "-C", cell.folder])
@@ -23,7 +15,7 @@ import Testing
     private func expect(
         _ directory: String = "", of cell: Cell, like file: String = "expected", _ occasion: String
     ) throws {
-        let listed = try run(["sh", "-c", Self.list, cell.mount + directory]).output
+        let listed = try run([sources + "/tools/testing/list-tree", cell.mount + directory]).output
         let expected = readText("\(cell.folder)/\(file)")
         try #require(expected.contains("./large"))
         let differences = Set(listed.split(separator: "\n"))
@@ -35,7 +27,7 @@ import Testing
         "A cell of an earlier release has every name, attribute and byte, and can be written",
         arguments: [
             "7078c47.tar.gz", "057c5a5.tar.xz", "a1e4cb6.tar.xz", "717aa68.tar.xz",
-            "d6569d0.tar.xz",
+            "d6569d0.tar.xz", "0.4.0.tar.xz",
         ])
     func opens(archive: String) throws {
         let cell = try unpack(archive)
@@ -135,6 +127,34 @@ import Testing
             try cell.settled()
             try cell.kill("chunkserver-\(server)")
             try expect("/coded/.snapshots/before", of: cell, like: "expected-coded", "\(server)")
+        }
+    }
+
+    @Test("The encrypted disks, keys, lock, quotas and history of release 0.4.0 are in force")
+    func protections() throws {
+        let cell = try unpack("0.4.0.tar.xz")
+        defer { cell.remove() }
+        try cell.up(["--mount", cell.mount])
+        try expect("/home/.snapshots/locked/ann", of: cell, like: "expected-locked", "locked")
+        try cell.shell(
+            """
+            [[ -z $(grep -rla small-1 cell/master-* cell/chunkserver-*) ]]
+            m changes /home --json | grep -v user_name | diff - <(grep -v user_name expected-changes)
+            m deleted restore /home/final; [[ $(<mnt/home/final) == draft ]]
+            m cat /home/ann/large --key cell/person.key | cmp - mnt/large
+            m cat /home/ann/large --key cell/backup.key | cmp - mnt/large
+            m volume create /inner --key cell/manager.key; [[ -d mnt/home/inner ]]
+            m mkdir /bucket --key cell/app.key; m rm -r /bucket --key cell/gateway.key
+            m status --key cell/monitor.key
+            """)
+        for (command, status, text) in [
+            ("snapshot remove /home locked --key cell/admin.key", 9, "locked"),
+            ("put mnt/large /home/ann/second --key cell/person.key", 1, "quota"),
+            ("mkdir /tree/new --key cell/person.key", 7, "denied"),
+            ("mkdir /new --key cell/backup.key", 7, "Read-only"),
+            ("ls / --key cell/monitor.key", 7, "monitor"),
+        ] {
+            try cell.expect("m " + command, status, text)
         }
     }
 

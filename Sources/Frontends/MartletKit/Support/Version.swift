@@ -5,7 +5,7 @@ import Glibc
 import Wire
 
 package enum Version {
-    package static let release = "0.3.0"
+    package static let release = "0.4.0"
 
     package static var text: String {
         """
