@@ -100,7 +100,7 @@ package struct DiscardPlan {
     package var lines: [String] {
         var lines = orphans.isEmpty ? [] : ["\(orphans.count) chunks: in no file of the dump"]
         lines += sets.map { "set \($0): unknown to the masters" }
-        if releasesGroups { lines.append("the shards in groups that no file of the dump uses") }
+        if releasesGroups { lines.append("unused groups of stripes: in no file of the dump") }
         lines += archives.map { "archive \($0.id): from before the restore, up to slot \($0.end)" }
         lines += kept.map { "archive \($0.id) stays: it may have changes that the dump lacks" }
         if keepsOrphans {

@@ -262,8 +262,8 @@ struct HealthText {
         case .clientLostWrites:
             return "rewrite the files listed in the mount's log; a remount clears this warning"
         case .keyRotationUnfinished:
-            return "run martlet key rotate --finish if it has not been run, then copy the key file "
-                + "to these servers"
+            return "copy the key file to all servers, and renew the client keys; then run martlet "
+                + "key rotate --finish, and copy the key file to these servers again"
         case .keyExpiring: return "martlet key renew NAME --for TIME, or martlet key revoke NAME"
         case .mirrorStale:
             return "check the source's schedule, and run martlet volume replicate there; "

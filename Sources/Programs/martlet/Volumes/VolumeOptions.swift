@@ -224,7 +224,7 @@ extension VolumeService {
         }
         let changed = try list(at: volume.volume.root).volumes.first ?? volume
         if changed.metadata.isAtLimit { Warnings.report("\(Refusal(.metadataLimit, 0))") }
-        if changed.goal != volume.goal, changed.snapshots > 0 {
+        if changed.goal != volume.goal, changed.snapshots > 0, changed.used.bytes > 0 {
             Warnings.report(
                 "existing snapshots keep their goal. If the new goal is higher, up to "
                     + "\(Amounts.human(changed.used.bytes)) of files are stored a second time "
