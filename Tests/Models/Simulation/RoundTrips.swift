@@ -112,7 +112,12 @@ extension CostsScenario {
             drafts = try program.makeDirectory(504, in: .root)
             try program.put(0, in: drafts)
         }
-        perform(observer) { file = try $0.open(0, in: drafts) }
+        perform(observer) { [self] program in
+            let inode = try program.files.lookup(drafts, Program.name(0)).inode
+            file = try program.files.open(inode, options: OpenOptions(read: true, write: true)).0
+            try program.lock(FileLock(inode: inode, flavour: .posix, owner: 3, first: 100), file!)
+            expect(!program.files.isDelegated(drafts), "errors", "no lock precedes the delegation")
+        }
         bound("lock of an open file", percent: 40, by: observer) { program, number in
             let range = FileLock(
                 inode: file!.inode, flavour: .posix, owner: 1, first: UInt64(number),
@@ -120,9 +125,9 @@ extension CostsScenario {
             try program.lock(range, file!)
         }
         perform(observer) { [self] program in
-            let first = FileLock(inode: file!.inode, flavour: .posix, owner: 2, first: 0, last: 0)
+            let first = FileLock(inode: file!.inode, flavour: .posix, owner: 2, first: 100)
             let holder = try program.files.obstacle(to: first, through: file!, Cancellation())
-            expect(holder?.lock.owner == 1, "errors", "the delegation lacks an earlier lock")
+            expect(holder?.lock.owner == 3, "errors", "the delegation lacks an earlier lock")
             try program.files.unlink(drafts, Program.name(0))
             try program.files.syncAll()
             expect(try program.read(file!) == Program.content(0), "errors", "the open file is gone")
