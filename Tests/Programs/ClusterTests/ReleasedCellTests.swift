@@ -139,7 +139,7 @@ import Testing
         try cell.shell(
             """
             [[ -z $(grep -rla small-1 cell/master-* cell/chunkserver-*) ]]
-            m changes /home --json | grep -v user_name | diff - <(grep -v user_name expected-changes)
+            diff -I user_name <(m changes /home --json) expected-changes
             m deleted restore /home/final; [[ $(<mnt/home/final) == draft ]]
             m cat /home/ann/large --key cell/person.key | cmp - mnt/large
             m cat /home/ann/large --key cell/backup.key | cmp - mnt/large
