@@ -56,7 +56,7 @@ extension Cell {
         try shell("m meta recover dump --force; rm -r \(path)/master-1/disk; m meta load dump")
         _ = try attempt(["up", path, "--deadline", "10"])
         try awaitFinding("SETS_HELD")
-        #expect(try !attempt(["health"]).output.contains("accept-loss"))
+        #expect(try !attempt(["health"]).output.contains("SHARDS_MISSING"))
         try martlet("meta", "adopt", "--without-missing", "--deadline", "90")
         try expectFiles()
         try eventually("the leftovers are discarded", limit: 60) {

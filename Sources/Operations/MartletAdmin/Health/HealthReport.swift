@@ -292,6 +292,10 @@ extension CellOverview {
             !known.contains($0)
                 && !(grayFaults($0) + hostFaults($0) + StorageHealth(self).faults($0)).isEmpty
         }.map(HealthFinding.diagnosed)
+        // The shards of held sets are offline, intact or not. SETS_HELD has their remedy.
+        if facts.sets.contains(where: { $0.conditions.contains(.held) }) {
+            facts.diagnosed.removeAll { $0.code == .shardsMissing }
+        }
         facts.replaced = Set(replacedServers.map(\.id))
         facts.lost += replacedServers.flatMap(\.disks).map(\.disk)
         for server in down { facts.resting[server.id] = maintenanceLeft(of: server) }

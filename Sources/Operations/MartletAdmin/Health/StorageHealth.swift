@@ -60,9 +60,7 @@ struct StorageHealth {
     func faults(_ code: HealthFinding.Code) -> [HealthFault] {
         switch code {
         case .shardsMissing:
-            // Until `meta adopt`, all shards of a restored cell are offline, and none is missing.
-            let isHeld = overview.sets.contains { $0.held == .notOrdered }
-            guard !isHeld, let worst = unplannedGroups.first else { return [] }
+            guard let worst = unplannedGroups.first else { return [] }
             let disks = unplannedGroups.flatMap(\.unsound).filter { !$0.isGivenUp }.map {
                 overview.name(of: $0.disk)
             }
