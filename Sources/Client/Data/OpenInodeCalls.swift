@@ -39,7 +39,7 @@ extension OpenInode {
             }
             if !isNew { state.adopt(attributes, version.layout, chunks: 1) }
             // The next read must check whether an own change has hidden another client's write.
-            if state.validity.validatedChange < state.attributes.changed { state.validity.expire() }
+            if state.hasUnvalidatedChange { state.validity.expire() }
             if lacksCapability, state.attributes == attributes {
                 state.validity.noteCapability(isAbsent: true)
             }

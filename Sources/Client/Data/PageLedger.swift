@@ -62,8 +62,10 @@ struct PageLedger {
 }
 
 extension InodeState {
+    /// Whether the file has changed since the caches were last known to reflect all writes.
+    var hasUnvalidatedChange: Bool { validity.validatedChange < attributes.changed }
     /// Whether a change of this client may hide a write of another one.
-    var mayHideWrite: Bool { handles.isShared && validity.validatedChange < attributes.changed }
+    var mayHideWrite: Bool { handles.isShared && hasUnvalidatedChange }
 
     /// How far the kernel's pages can be trusted once all invalidations have finished.
     var pageTrust: PageRetention.Trust {

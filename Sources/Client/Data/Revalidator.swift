@@ -73,7 +73,7 @@ package final class Revalidator: Sendable {
     /// holder of a lock that was just granted (K8). Returns the tag of the blocks that are valid.
     package func confirm(afterLocking file: OpenFile, _ deadline: Deadline) -> CacheTag {
         let node = file.node
-        if node.inspect({ $0.validity.validatedChange < $0.attributes.changed }) {
+        if node.inspect({ $0.hasUnvalidatedChange }) {
             do throws(FileError) {
                 try data.files.refresh([node], deadline)
             } catch {
