@@ -123,7 +123,7 @@ final class ReaderPool: Sendable {
 
     /// The loop of one thread. The thread is already counted as waiting when it starts.
     private func run(_ index: Int, hasRequest: Bool = false) {
-        MountSignals.change(SIG_UNBLOCK, [MountSignals.wakeReader])
+        SignalMask.change(SIG_UNBLOCK, [MountSignals.wakeReader])
         let slot = memory.slot(index)
         pthread_setspecific(Self.slotKey, slot.start)
         var buffer = FuseConnection.makeBuffer()

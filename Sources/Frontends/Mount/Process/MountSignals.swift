@@ -14,7 +14,7 @@ enum MountSignals {
 
     /// Must be called before any thread starts.
     static func block() {
-        change(SIG_BLOCK, ending + reopening + [wakeReader])
+        SignalMask.change(SIG_BLOCK, ending + reopening + [wakeReader])
         signal(SIGPIPE, SIG_IGN)
         // Without SA_RESTART, the signal ends a read.
         var action = sigaction()
@@ -26,9 +26,9 @@ enum MountSignals {
     static func whileTerminable<Value>(_ body: () throws -> Value) rethrows -> Value {
         let (finished, blocked) = (Latch(), Latch())
         NamedThread.detach("signals") {
-            change(SIG_UNBLOCK, ending)
+            SignalMask.change(SIG_UNBLOCK, ending)
             finished.wait()
-            change(SIG_BLOCK, ending)
+            SignalMask.change(SIG_BLOCK, ending)
             blocked.signal()
         }
         defer {
@@ -41,17 +41,4 @@ enum MountSignals {
     /// Waits for a signal that ends the mount or reopens its log.
     static func next() -> Int32 { source.next() }
     static func reopensLog(_ number: Int32) -> Bool { reopening.contains(number) }
-
-    /// Changes the mask of the calling thread.
-    static func change(_ how: Int32, _ numbers: [Int32]) {
-        var signals = set(numbers)
-        pthread_sigmask(how, &signals, nil)
-    }
-
-    static func set(_ numbers: [Int32]) -> sigset_t {
-        var signals = sigset_t()
-        sigemptyset(&signals)
-        for number in numbers { sigaddset(&signals, number) }
-        return signals
-    }
 }

@@ -7,11 +7,26 @@ import CFuse
 import Glibc
 import Platform
 
+package enum SignalMask {
+    /// Blocks or unblocks signals in the calling thread.
+    package static func change(_ how: Int32, _ numbers: [Int32]) {
+        var signals = set(numbers)
+        pthread_sigmask(how, &signals, nil)
+    }
+
+    fileprivate static func set(_ numbers: [Int32]) -> sigset_t {
+        var signals = sigset_t()
+        sigemptyset(&signals)
+        for number in numbers { sigaddset(&signals, number) }
+        return signals
+    }
+}
+
 package final class SignalSource: Sendable {
     private let descriptor: Int32
 
     package init(_ numbers: [Int32]) {
-        var signals = MountSignals.set(numbers)
+        var signals = SignalMask.set(numbers)
         descriptor = signalfd(-1, &signals, Int32(SFD_CLOEXEC))
         precondition(descriptor >= 0, "\(SystemCallError("signalfd"))")
     }

@@ -168,10 +168,7 @@ private let awaitedSignals = [SIGTERM, SIGINT, SIGHUP, SIGUSR1]
 
 /// Must precede the start of any thread, so that only `waitForEndingSignal` gets these signals.
 func blockAwaitedSignals() {
-    var signals = sigset_t()
-    sigemptyset(&signals)
-    for number in awaitedSignals { sigaddset(&signals, number) }
-    pthread_sigmask(SIG_BLOCK, &signals, nil)
+    SignalMask.change(SIG_BLOCK, awaitedSignals)
     for number in [SIGPIPE, SIGUSR2] { signal(number, SIG_IGN) }
 }
 
