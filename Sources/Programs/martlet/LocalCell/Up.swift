@@ -79,11 +79,10 @@ struct Up: ParsableCommand {
         try LocalFile.makeDirectories(folder.path)
         try LocalFile.syncDirectory(folder.path.directoryPart)
         try folder.lock()
-        let isNew = !folder.isCell
-        let earlierMount = try isNew ? nil : folder.description().mount
+        let earlier = folder.isCell ? try folder.description() : nil
+        let isNew = earlier == nil
         var description =
-            isNew
-            ? try given.make(in: folder) : try given.grow(try folder.description(), in: folder)
+            try earlier.map { try given.grow($0, in: folder) } ?? given.make(in: folder)
         if !isNew { try CellPorts.settle(&description, in: folder) }
         var starter = CellStarter(
             folder: folder, description: description, isNew: isNew,
@@ -100,7 +99,7 @@ struct Up: ParsableCommand {
             // A later `up` must not repeat a mount that has never worked.
             if mount != nil {
                 description = starter.description
-                description.mount = earlierMount
+                description.mount = earlier?.mount
                 try folder.write(description)
             }
             throw error
