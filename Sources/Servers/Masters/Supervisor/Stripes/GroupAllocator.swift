@@ -167,7 +167,7 @@ struct GroupAllocator: Sendable {
         let (view, hosts) = (cluster.views.cell, cluster.views.hosts)
         var counts = hosts.diskCounts.map { _ in 0 }
         for disk in view.disks where view.obstacle(disk.id) ?? .isFull == .isFull {
-            guard disk.has(kind.medium) else { continue }
+            guard disk.has(kind.medium), cluster.servers.hasReported(disk.server) else { continue }
             if let host = hosts.host(of: disk.server) { counts[host] += 1 }
         }
         return kind.code.mostShards(onOneOf: counts) != nil
