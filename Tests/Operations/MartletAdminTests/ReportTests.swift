@@ -24,6 +24,10 @@ func explainSet() throws {
     #expect(text.contains("server-3: is on a server that is down"))
     #expect(text.contains("in progress: adding a replica; waiting for the missing disk"))
     #expect(report.json.encoded().hasPrefix(#"{"schema": 1, "id": 7, "epoch": 1, "#))
+
+    let held = TaskStatus(kind: .repair, from: nil, to: nil, percent: 0, waits: .held(.notOrdered))
+    let restored = try ExplainReport("7", SampleCell(task: held).overview, UnaskedLeader())
+    #expect(restored.text { $0 }.contains("waiting for the restore to finish (martlet meta adopt"))
 }
 
 @Test("Explain finds a server by name, and refuses unknown subjects")
@@ -47,6 +51,9 @@ func stopping() throws {
     #expect(
         try problem(["server-1", "server-2"])?.contains("1 intact replicas but needs 2") == true)
     #expect(try problem(["server-1"], down: [2]) != nil)
+    let pair = SampleCell(members: [1, 2], goal: 2).overview
+    let report = try StopReport(pair, stopping: pair.servers(named: ["server-1"]), UnaskedLeader())
+    #expect(report.problem?.contains("raise the goal of the volumes with goal 2") == true)
 }
 
 @Test("Loss cannot be accepted while an intact replica is available")

@@ -8,6 +8,8 @@ import Wire
 struct SampleCell {
     var down: Set<UInt64> = []
     var members: [UInt64] = [1, 2, 3]
+    /// The set's fixed goal; 0 for the cell's goal.
+    var goal: UInt8 = 0
     var task: TaskStatus?
     var facts = CellFacts()
     var serverCount: UInt64 = 4
@@ -51,10 +53,11 @@ struct SampleCell {
                 disk: $0, epoch: epoch, prepared: RecordNumber(rawValue: 9), stored: 1 << 30,
                 chunks: 16, hasRot: false, wasMember: true)
         }
+        var configuration = SetConfiguration(
+            set: SetID(rawValue: 7), epoch: epoch, primary: disks[0], members: disks, minMembers: 2)
+        configuration.goal = goal
         return SetStatus(
-            configuration: SetConfiguration(
-                set: SetID(rawValue: 7), epoch: epoch, primary: disks[0], members: disks,
-                minMembers: 2),
+            configuration: configuration,
             isFull: false, isServing: true, isFrozen: false, keepsTrash: false, idle: 0, held: nil,
             chunks: 16, copies: copies, task: task)
     }

@@ -208,6 +208,8 @@ extension Cell {
         let (first, second) = (["--folder", cell.folder + "/1"], ["--folder", cell.folder + "/2"])
         let (join, brief) = (try token(cell), try token(cell, for: "1s"))
         try cell.expect(9, "already exists", join + ["--folder", cell.path])
+        try cell.shell("mkdir 4; touch 4/default.conf")
+        try cell.expect(9, "choose another --name", join + ["--folder", cell.folder + "/4"])
         var wrong = join
         wrong[3] = String(join[3].dropLast(9))
         try cell.expect(2, "the token is incomplete", wrong + first)

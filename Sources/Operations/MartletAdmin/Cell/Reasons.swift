@@ -8,7 +8,7 @@ extension CellOverview {
     /// Completes the phrase "waiting for …".
     func text(_ reason: WaitReason) -> String {
         switch reason {
-        case .held(let reason): text(reason)
+        case .held(let reason): "the restore to finish (\(text(reason)))"
         case .frozen:
             "an operator: a disk has a newer epoch than the masters (see the masters' log)"
         case .primary(let disk): "its primary, \(name(of: disk)), which is not serving yet"

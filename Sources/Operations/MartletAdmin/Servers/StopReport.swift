@@ -55,10 +55,15 @@ package struct StopReport: JSONConvertible {
         problems.first.map { problem in
             let (kind, parts) =
                 overview.set(problem.set) == nil ? ("group", "shards") : ("set", "replicas")
+            let goal = overview.set(problem.set)?.configuration.goal ?? 0
+            let check =
+                (1...2).contains(goal)
+                ? "raise the goal of the volumes with goal \(goal) (martlet volume list)"
+                : "check martlet health"
             return
                 "without \(servers.names), \(kind) \(problem.set) would have \(problem.left) "
                 + "intact \(parts) but needs \(problem.needed) (\(problems.count) sets are "
-                + "affected): check martlet health, or drain the servers first"
+                + "affected): \(check), or drain the servers first"
         }
     }
 

@@ -109,9 +109,11 @@ struct JoinCommand: ParsableCommand {
             cell, token, hosts: hosts.split(separator: ",").map(String.init))
         let (keyPath, listPath) = ("\(folder)/cell.key", "\(folder)/\(name).conf")
         // Before the token is used up.
-        for path in [keyPath, listPath] where LocalFile.exists(path) {
-            throw MartletError(
-                .refusedAsUnsafe, "\(path) already exists: choose another directory with --folder")
+        for (path, remedy) in [
+            (keyPath, "choose another directory with --folder"),
+            (listPath, "remove it, or choose another --name"),
+        ] where LocalFile.exists(path) {
+            throw MartletError(.refusedAsUnsafe, "\(path) already exists: \(remedy)")
         }
         try LocalFile.makeDirectories(folder)
         guard access(folder, W_OK) == 0 else { throw MartletError(errno: errno, folder) }
@@ -129,6 +131,8 @@ struct JoinCommand: ParsableCommand {
             to start a chunk server on this host, with one --disk PATH for each data disk:
               martlet chunkserver serve --dir /var/lib/martlet/chunkserver --listen HOST:7421 \
             --masters \(peers) --key \(keyPath.shellQuoted)
+            with the package, put --listen, --masters and --disk into \
+            /etc/default/martlet-chunkserver instead
             """)
     }
 
