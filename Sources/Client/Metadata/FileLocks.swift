@@ -8,7 +8,7 @@ import Wire
 
 /// Requests locks from a delegated directory or from the masters.
 package final class FileLocks: Sendable {
-    /// A flock ends with the last close, which the kernel reports with a short delay.
+    /// A flock or an OFD lock ends with the last close, which the kernel reports with a delay.
     static let lateRelease = Interval.milliseconds(50)
 
     private let recalls: Recalls
@@ -61,6 +61,7 @@ package final class FileLocks: Sendable {
             return try !metadata.ask(.awaitLock(wish, atMost: interval), in: session, deadline())
         }
         var mayBeLate = wish.flavour == .flock
+        var mayBeReleasing = !waits && held.mayBeReleasing(wish.inode)
         while true {
             let reply =
                 if let hold { try held.request(wish, for: hold, deadline(), send) } else {
@@ -78,6 +79,9 @@ package final class FileLocks: Sendable {
             }
             if waits {
                 while try isHeld(for: Limits.lockPark) {}
+            } else if mayBeReleasing {
+                try held.awaitReleases(of: wish.inode, deadline())
+                (mayBeReleasing, mayBeLate) = (false, false)
             } else {
                 guard mayBeLate, try !isHeld(for: Self.lateRelease) else { throw .busy }
                 mayBeLate = false
@@ -139,6 +143,15 @@ package final class FileLocks: Sendable {
     package func obstacle(to wish: FileLock, in session: ClientSession, _ deadline: Deadline)
         throws(FileError) -> (lock: FileLock, isOwn: Bool)?
     {
+        let mayBeReleasing = held.mayBeReleasing(wish.inode)
+        let found = try findObstacle(to: wish, in: session, deadline)
+        guard mayBeReleasing, found?.isOwn == true else { return found }
+        try held.awaitReleases(of: wish.inode, deadline)
+        return try findObstacle(to: wish, in: session, deadline)
+    }
+    private func findObstacle(to wish: FileLock, in session: ClientSession, _ deadline: Deadline)
+        throws(FileError) -> (lock: FileLock, isOwn: Bool)?
+    {
         let local = try delegations.ask(about: wish.inode) { (part) throws(FileError) in
             part.obstacle(to: wish, of: session.id)
         }
@@ -150,7 +163,7 @@ package final class FileLocks: Sendable {
     /// Releases a process's POSIX locks on a file when it closes any descriptor of the file.
     package func flushed(_ file: HandleID, owner: UInt64) {
         let range = FileLock(inode: file.inode, flavour: .posix, owner: owner)
-        let holds = held.remove(file.inode) { $0.isOf(range) }
+        let holds = held.noteClose(of: file) { $0.isOf(range) }
         guard let hold = holds.first(where: { !$0.session.isDead }) else { return }
         // After a failure, the recall thread repeats the unlock.
         try? unlock(range, hold.session, Deadline(Recalls.releaseTimeout))
@@ -159,9 +172,7 @@ package final class FileLocks: Sendable {
     /// Releases the locks of a handle at its last close.
     package func released(_ file: HandleID) {
         if file.inode.isHistorical { return inSnapshots.released(file) }
-        for hold in held.remove(file.inode, where: { $0.handle == file }) {
-            release(.init(range: hold.whole, session: hold.session))
-        }
+        held.noteLastClose(of: file) { release(.init(range: $0.whole, session: $0.session)) }
     }
 
     private func release(_ unlock: HeldLocks.Unlock) {

@@ -14,6 +14,8 @@
 //  3. An unlock that no program waits for spares the ranges of the owner's open handles, and never
 //     overlaps a request of that owner. The kernel can give a new open file the owner number of a
 //     closed one before it reports the close.
+//  4. A conflict is not reported before `awaitReleases`. The kernel reports each close before it
+//     returns, but only later whether it was the last one.
 
 package import Base
 import ClientPure
@@ -39,6 +41,8 @@ final class HeldLocks: Sendable {
         /// The bytes that were granted through this handle and not unlocked since.
         var ranges = RangeSet<UInt64>()
         var record = RecoveryLog.Entry.none
+        /// A descriptor of the handle was closed, and may have been the last one.
+        var mayBeClosed = false
 
         var whole: FileLock { FileLock(inode: handle.inode, flavour: flavour, owner: owner) }
         func isOf(_ lock: FileLock) -> Bool { flavour == lock.flavour && owner == lock.owner }
@@ -74,9 +78,15 @@ final class HeldLocks: Sendable {
         var requesting: [FileLock] = []
         /// The owner of each `Unlock` that is being performed, in the same form.
         var unlocking: [FileLock] = []
+        /// The file of each closed handle whose locks are being released.
+        var releasing: [InodeID] = []
         var rights: [InodeID: AppendRight] = [:]
         var recallThread: NamedThread?
         var isClosed = false
+
+        func expectsLastClose(of inode: InodeID) -> Bool {
+            holds[inode]?.contains(where: \.mayBeClosed) ?? false
+        }
     }
 
     private let state = Monitor(State(), rank: .fileLocks)
@@ -223,6 +233,53 @@ final class HeldLocks: Sendable {
         let gone = holds.filter(isGone)
         for hold in gone { recovery?.remove(hold.record) }
         return gone
+    }
+
+    // MARK: Closed files
+
+    /// Removes the holds that end with any close, and marks the handle's others.
+    func noteClose(of handle: HandleID, ending isGone: (Hold) -> Bool) -> [Hold] {
+        state.withLock { state in
+            let gone = remove(handle.inode, in: &state, where: isGone)
+            for (index, hold) in state.holds[handle.inode, default: []].enumerated()
+            where hold.handle == handle {
+                state.holds[handle.inode]?[index].mayBeClosed = true
+            }
+            return gone
+        }
+    }
+
+    /// Removes the holds of a handle at its last close, and calls `release` for each.
+    func noteLastClose(of handle: HandleID, _ release: (Hold) -> Void) {
+        let gone = state.withLock { state in
+            let gone = remove(handle.inode, in: &state) { $0.handle == handle }
+            if !gone.isEmpty { state.releasing.append(handle.inode) }
+            return gone
+        }
+        guard !gone.isEmpty else { return }
+        gone.forEach(release)
+        state.update { state in
+            if let index = state.releasing.firstIndex(of: handle.inode) {
+                state.releasing.remove(at: index)
+            }
+        }
+    }
+
+    /// Whether a lock of the file may belong to a handle that is already closed.
+    func mayBeReleasing(_ inode: InodeID) -> Bool {
+        state.withLock { $0.expectsLastClose(of: inode) || $0.releasing.contains(inode) }
+    }
+
+    /// Waits until the locks of the file's closed handles are released. A handle counts as open if
+    /// its last close is not reported in time. Errors: interrupted, timedOut.
+    func awaitReleases(of inode: InodeID, _ deadline: Deadline) throws(FileError) {
+        _ = state.wait(atMost: FileLocks.lateRelease) { $0.expectsLastClose(of: inode) ? nil : () }
+        state.withLock { state in
+            for index in state.holds[inode, default: []].indices {
+                state.holds[inode]?[index].mayBeClosed = false
+            }
+        }
+        try state.wait(deadline) { $0.releasing.contains(inode) ? nil : () }
     }
 
     // MARK: Pending unlocks

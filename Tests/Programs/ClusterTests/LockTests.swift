@@ -9,6 +9,9 @@ import Testing
     @Test("a lock survives the late release of a file that was closed before it")
     func reopened() throws { try checkOnTwoMounts("locks.reopened") }
 
+    @Test("an OFD lock is free on its mount when its last close has returned")
+    func closed() throws { try checkOnTwoMounts("locks.closed") }
+
     @Test("SQLite loses no transaction of two mounts that write at the same time")
     func sqlite() throws {
         try Cell.with { cell in

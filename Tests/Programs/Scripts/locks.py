@@ -1,6 +1,7 @@
 """Locks through two mounts (K8). LockTests runs these cases."""
 
 import fcntl
+import os
 import signal
 import struct
 import subprocess
@@ -20,14 +21,16 @@ def ring(*_):
     raise Rang()
 
 
+WHOLE_FILE = struct.pack("hhqqi0q", fcntl.F_WRLCK, 0, 0, 0, 0)
+
+
 def lock(kind, file, waits):
     if kind == "flock":
         fcntl.flock(file, fcntl.LOCK_EX | (0 if waits else fcntl.LOCK_NB))
     elif kind == "fcntl":
         fcntl.lockf(file, fcntl.LOCK_EX | (0 if waits else fcntl.LOCK_NB))
     else:
-        whole = struct.pack("hhqqi0q", fcntl.F_WRLCK, 0, 0, 0, 0)
-        fcntl.fcntl(file, fcntl.F_OFD_SETLKW if waits else fcntl.F_OFD_SETLK, whole)
+        fcntl.fcntl(file, fcntl.F_OFD_SETLKW if waits else fcntl.F_OFD_SETLK, WHOLE_FILE)
 
 
 def tries(kind, file):
@@ -94,3 +97,29 @@ def reopened():
     with open(path) as file:
         total = int(file.read())
     assert total == 800, total
+
+
+def closed():
+    """The kernel sends RELEASE after close has returned."""
+    path = FIRST + "/closed"
+    open(SECOND + "/closed", "w").close()
+
+    def looks_free(file):
+        (kind,) = struct.unpack_from("h", fcntl.fcntl(file, fcntl.F_OFD_GETLK, WHOLE_FILE))
+        return kind == fcntl.F_UNLCK
+
+    for is_free in [looks_free, lambda file: tries("ofd", file)]:
+        refusals = 0
+        for _ in range(20):
+            with open(path, "r+b") as other:
+                with open(path, "r+b") as file:
+                    lock("ofd", file, True)
+                    assert not is_free(other)
+                refusals += not is_free(other)
+        # On a loaded host, a RELEASE can take longer than the mount waits for it.
+        assert refusals <= 2, refusals
+
+    with open(path, "r+b") as file, open(path, "r+b") as other:
+        lock("ofd", file, True)
+        os.close(os.dup(file.fileno()))
+        assert not tries("ofd", other) and not looks_free(other)
