@@ -34,7 +34,8 @@ def suites(samba):
         if result.returncode or "success:" not in result.stdout:
             print(result.stdout[-1000:], result.stderr[-1000:])
             failures.append(name)
-        lab.run("find", PROJECTS, "-mindepth", 1, "-delete")
+        # After the client has ended, smbd still removes the files that it deletes on close.
+        lab.run("find", PROJECTS, "-ignore_readdir_race", "-mindepth", 1, "-delete")
     assert not failures, failures
 
 
