@@ -60,8 +60,9 @@ package final class FileLocks: Sendable {
             }
             return try !metadata.ask(.awaitLock(wish, atMost: interval), in: session, deadline())
         }
-        var mayBeLate = wish.flavour == .flock
-        var mayBeReleasing = !waits && held.mayBeReleasing(wish.inode)
+        // A conflicting lock may belong to a file that is closed, on this client or on another.
+        var mayEndHere = !waits && held.mayBeReleasing(wish.inode)
+        var mayEndElsewhere = wish.flavour == .flock
         while true {
             let reply =
                 if let hold { try held.request(wish, for: hold, deadline(), send) } else {
@@ -79,12 +80,12 @@ package final class FileLocks: Sendable {
             }
             if waits {
                 while try isHeld(for: Limits.lockPark) {}
-            } else if mayBeReleasing {
+            } else if exchange(&mayEndHere, with: false) {
                 try held.awaitReleases(of: wish.inode, deadline())
-                (mayBeReleasing, mayBeLate) = (false, false)
+            } else if exchange(&mayEndElsewhere, with: false) {
+                if try isHeld(for: Self.lateRelease) { throw .busy }
             } else {
-                guard mayBeLate, try !isHeld(for: Self.lateRelease) else { throw .busy }
-                mayBeLate = false
+                throw .busy
             }
         }
     }
