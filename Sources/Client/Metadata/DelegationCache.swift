@@ -243,11 +243,7 @@ final class DelegationCache: Sendable {
             return false
         }
         if isCycle { throw .deadlock }
-        defer {
-            state.withLock { state in
-                if let index = state.waits.firstIndex(of: wish) { state.waits.remove(at: index) }
-            }
-        }
+        defer { state.withLock { $0.waits.removeOne(wish) } }
         let end = BootClock.now() + deadline.bounded(interval)
         return try state.wait(deadline) { state -> Bool?? in
             guard state.session?.isDead == false, state.core.serves(wish.inode) else {
@@ -330,13 +326,7 @@ final class DelegationCache: Sendable {
     ) throws(FileError) -> Value {
         guard isEnabled else { return try body() }
         try state.wait(deadline) { waits && $0.isAcquiring ? nil : $0.lockCalls.append(file) }
-        defer {
-            state.withLock { state in
-                if let index = state.lockCalls.firstIndex(of: file) {
-                    state.lockCalls.remove(at: index)
-                }
-            }
-        }
+        defer { state.withLock { $0.lockCalls.removeOne(file) } }
         return try body()
     }
     var lockCalls: [InodeID] { state.withLock { $0.lockCalls } }

@@ -14,8 +14,8 @@
 //  3. An unlock that no program waits for spares the ranges of the owner's open handles, and never
 //     overlaps a request of that owner. The kernel can give a new open file the owner number of a
 //     closed one before it reports the close.
-//  4. A conflict is not reported before `awaitReleases`. The kernel reports each close before it
-//     returns, but only later whether it was the last one.
+//  4. A conflict is not reported before `awaitReleases`. The kernel sends FLUSH before `close`
+//     returns, but the RELEASE of a last close can arrive later.
 
 package import Base
 import ClientPure
@@ -170,11 +170,8 @@ final class HeldLocks: Sendable {
     /// Removes a call from its list. A thread waits only while its owner is in `unlocking`.
     private func end(_ owner: FileLock, in calls: WritableKeyPath<State, [FileLock]>) {
         let mayBeAwaited = state.withLock { state in
-            let isUnlocking = state.unlocking.contains(owner)
-            if let index = state[keyPath: calls].firstIndex(of: owner) {
-                state[keyPath: calls].remove(at: index)
-            }
-            return isUnlocking
+            defer { state[keyPath: calls].removeOne(owner) }
+            return state.unlocking.contains(owner)
         }
         if mayBeAwaited { state.wakeAll() }
     }
@@ -258,11 +255,7 @@ final class HeldLocks: Sendable {
         }
         guard !gone.isEmpty else { return }
         gone.forEach(release)
-        state.update { state in
-            if let index = state.releasing.firstIndex(of: handle.inode) {
-                state.releasing.remove(at: index)
-            }
-        }
+        state.update { $0.releasing.removeOne(handle.inode) }
     }
 
     /// Whether a lock of the file may belong to a handle that is already closed.

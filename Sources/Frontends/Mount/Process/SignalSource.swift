@@ -1,4 +1,4 @@
-// Waits for signals that all threads block.
+// Blocks signals, and waits for those that all threads block.
 //
 // sigwait(3) would unblock them in its thread. After a crash, Swift's runtime would then try to
 // suspend that thread with SIGUSR1, and keep the process and its sockets alive for half a minute.

@@ -226,9 +226,7 @@ struct SetRecords: Sendable {
         guard isEmpty == true else { return }
         copysets.remove(key)
         for disk in set.members {
-            if let index = copysetsByDisk[disk]?.firstIndex(of: set.members) {
-                copysetsByDisk[disk]?.remove(at: index)
-            }
+            copysetsByDisk[disk]?.removeOne(set.members)
             if copysetsByDisk[disk]?.isEmpty == true { copysetsByDisk[disk] = nil }
         }
     }
