@@ -109,7 +109,9 @@ final class DelegationCache: Sendable {
         withCore { core in reported.map { $0.flatMap { core.amended($0) } } } ?? reported
     }
     func serves(_ inode: InodeID) -> Bool { withCore { core in core.serves(inode) } ?? false }
-    func knows(_ inode: InodeID) -> Bool { state.withLock { $0.core.knows(inode) } }
+    func mayHaveJournaled(_ inode: InodeID) -> Bool {
+        state.withLock { $0.core.mayHaveJournaled(inode) }
+    }
 
     // MARK: Changes
 

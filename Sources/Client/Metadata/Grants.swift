@@ -73,7 +73,9 @@ package final class Grants: Sendable {
     /// Whether no other client has had access to an inode since its creation.
     package func wasNeverShared(_ inode: InodeID) -> Bool { inspect { $0.isAlone(inode) } }
     /// Whether the journal may have changes of an inode. This outlasts the start of a return.
-    package func mayHaveJournaled(_ inode: InodeID) -> Bool { delegations.knows(inode) }
+    package func mayHaveJournaled(_ inode: InodeID) -> Bool {
+        delegations.mayHaveJournaled(inode)
+    }
     /// Whether a delegation keeps a file that has neither a name nor a handle.
     package func isUnusedOrphan(_ inode: InodeID) -> Bool { inspect { $0.isUnusedOrphan(inode) } }
 

@@ -60,6 +60,25 @@ extension DelegatedTree {
         #expect(told == [inner.inode])
     }
 
+    @Test("The release of an orphan does not overtake its last change in the journal (K16)")
+    func releasedOrphan() throws {
+        var core = DelegatedTree.started(directory)
+        let file = try core.create(.file, name, in: directory).inode
+        core.adopt([file], locks: [])
+        _ = core.change(.unlink(parent: directory, name: name, holders: []))
+        core.tell()
+        let end = FileEnd(inode: file, end: 1, truncation: 0, modified: .zero)
+        let extended = core.change(.extend([end]))
+        #expect(extended != nil && core.untold == 1)
+        // The kernel has forgotten the file before its write was settled.
+        core.endAdoption(of: file, isRetained: false)
+        var forMasters = core.releaseOrphans([file])
+        #expect(!core.knows(file) && forMasters == [])
+        core.tell()
+        forMasters = core.releaseOrphans([file])
+        #expect(forMasters == [file])
+    }
+
     @Test("Entries wait for the data that they depend on, and its loss ends the session (K63)")
     func dependencies() throws {
         var core = DelegatedTree.started(directory)

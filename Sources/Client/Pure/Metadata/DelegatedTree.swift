@@ -130,6 +130,11 @@ package struct DelegatedTree: Sendable {
         return isPlaced ? 0 : number
     }
     package func knows(_ inode: InodeID) -> Bool { tree.knows(inode) }
+    /// Whether the journal has a change of the inode, or can still get one. A released orphan has
+    /// left the tree, but its last changes may be unconfirmed.
+    package func mayHaveJournaled(_ inode: InodeID) -> Bool {
+        knows(inode) || lastChange(of: inode) != 0
+    }
     /// Whether a file may be newer than the masters know; with `isLonger`, also longer.
     package func isEndOpen(of inode: InodeID, isLonger: Bool) -> Bool {
         moving[inode] == nil && tree.isEndOpen(inode, by: session, isLonger: isLonger)

@@ -155,9 +155,10 @@ extension DelegatedTree: KnownNames {
         opens[inode] == nil && (try? tree.attributes(of: inode))?.links == 0
     }
 
-    /// Releases removed files. Returns those that only the masters can release.
+    /// Releases removed files. Returns those that only the masters can release. That request does
+    /// not wait for the journal, so it must not name a file that the journal changes (K16).
     package mutating func releaseOrphans(_ inodes: [InodeID]) -> [InodeID] {
-        let unknown = inodes.filter { !knows($0) }
+        let unknown = inodes.filter { !mayHaveJournaled($0) }
         let unused = inodes.filter(isUnusedOrphan)
         if !unused.isEmpty { write(.releaseOrphans(unused), at: lastTime) }
         return unknown
