@@ -197,9 +197,12 @@ extension Cell {
         cell.expectEqualTwins()
     }
 
-    @Test("A journal is carried out up to what is refused, which ends its session")
-    func refused() throws {
+    @Test(
+        "A journal is carried out up to what is refused, which ends its session",
+        arguments: [Release.previous, .current])
+    func refused(release: Release) throws {
         var cell = Cell.withJournals()
+        cell.expect(.done, .raise(format: release.format))
         let own = try cell.held("own")
         let other = cell.create("other", .directory)
         func make(_ name: String, in parent: InodeID) -> Change {
@@ -213,6 +216,8 @@ extension Cell {
         #expect(!cell.metadata.sessions.contains(cell.session))
         #expect(cell.names(own.inode) == ["a"])
         #expect(cell.names(other) == [])
+        let cause = "entry 2 of a journal batch was refused, errno 1"
+        #expect(cell.metadata.events.all.last?.remark == (release.rules.isUpgraded ? cause : ""))
         cell.expectEqualTwins()
     }
 

@@ -166,12 +166,15 @@ extension MasterState {
     /// Replays a journal. A refused entry ends the session and the rest of the journal (K16).
     private mutating func replay(_ entries: [JournalEntry], by session: SessionID) -> Outcome {
         let own = tree.changeSource.author
-        for entry in entries {
+        for (index, entry) in entries.enumerated() {
             if tree.keepsChanges, entry.change.hasAuthor {
                 tree.changeSource.author = entry.author ?? own
             }
-            if replay(entry, by: session).isSuccess { continue }
-            expire(session)
+            let outcome = replay(entry, by: session)
+            if outcome.isSuccess { continue }
+            var remarks = ["entry \(index + 1) of a journal batch was refused"]
+            if case .failed(let error) = outcome { remarks.append("errno \(error.errno)") }
+            expire(session, remarks: rules.has(.safeDefaults) ? remarks : [])
             return .sessionDead
         }
         return .done
@@ -215,8 +218,8 @@ extension MasterState {
     }
 
     /// Ends a session whose client may still be writing, and so must be fenced (C16).
-    mutating func expire(_ id: SessionID) {
-        events.note(.clientLost, id.rawValue, sessions.records[id]?.label ?? "")
+    mutating func expire(_ id: SessionID, remarks: [String] = []) {
+        events.note(.clientLost, id.rawValue, sessions.records[id]?.label ?? "", remarks: remarks)
         endSession(id, retainsLocks: true)
         sessions.fence(id)
     }
