@@ -174,7 +174,7 @@ package struct MasterState: Sendable {
     /// A client chooses its label, so the name of its key comes first.
     @inline(never) private func author(of session: SessionID) -> String? {
         let label = sessions.records[session]?.label
-        guard rules.isUpgraded, let key = keys.key(of: session) else { return label }
+        guard rules.has(.safeDefaults), let key = keys.key(of: session) else { return label }
         return "key \(key.name), \(label ?? "")"
     }
 
@@ -250,7 +250,7 @@ package struct MasterState: Sendable {
         guard !rules.includes(format: new) else { return }
         let isFirst = !rules.has(.events)
         settings.raise(format: new)
-        if rules.isUpgraded {
+        if rules.has(.safeDefaults) {
             inquireIntoEarlierLosses()
             tree.reviewColdData()
         }

@@ -127,7 +127,7 @@ package struct CheckpointDecoder: Sendable {
         let calendar = state.tree.calendar
         state.tree = try tree.finish()
         state.tree.calendar = calendar
-        state.tree.codesSmallChunks = state.rules.isUpgraded
+        state.tree.codesSmallChunks = state.rules.has(.safeDefaults)
         if let load = state.restore.load { state.tree.setRestoreCount(load.count) }
         for (set, count) in tree.chunks.sorted(by: { $0.key < $1.key }) {
             guard let record = state.cluster.set(set), record.chunks >= count else {
