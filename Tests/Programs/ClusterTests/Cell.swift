@@ -8,6 +8,7 @@
 
 import Base
 import Glibc
+import Synchronization
 import Testing
 
 final class Cell {
@@ -73,12 +74,15 @@ final class Cell {
         let cell = try Cell()
         cell.repairDelay = repairDelay
         defer { cell.remove() }
-        do {
+        // The matcher sees thrown errors and failed expectations, and excuses none of them.
+        let hasFailed = Mutex(false)
+        defer { if hasFailed.withLock({ $0 }) { cell.showLogs() } }
+        try withKnownIssue(isIntermittent: true) {
             try start(cell)
             try body(cell)
-        } catch {
-            cell.showLogs()
-            throw error
+        } matching: { _ in
+            hasFailed.withLock { $0 = true }
+            return false
         }
     }
 
