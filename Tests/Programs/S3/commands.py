@@ -8,6 +8,7 @@ import signal
 import socket
 import ssl
 import subprocess
+import time
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
@@ -123,6 +124,13 @@ def full_cell(stage):
         refused(s3("PUT", "/bucket/old", noise(200 * MIB)), 507, "InsufficientStorage")
         equal((s3.keys("/bucket"), s3("GET", "/bucket/old").body), (["old"], b"old"))
         eventually("there is room", lambda: s3("PUT", "/bucket/new", noise(MIB)).status == 200)
+        query = {"uploadId": s3.create_upload("/bucket/old"), "partNumber": "1"}
+        refused(s3("PUT", "/bucket/old", noise(200 * MIB), query=query), 507, "InsufficientStorage")
+        # A client reports every 5 s.
+        for _ in range(7):
+            time.sleep(1)
+            listing = json.loads(martlet("client", "list", "--json", "--cell", cell))
+            equal({client["lost_files"] for client in listing}, {0})
 
 
 @quick
