@@ -5,12 +5,16 @@
 //   detour   the follower fails, or names another leader              direct
 //   detour   a padded probe of the leader returns                     direct
 
-import Base
+package import Base
 
-struct LeaderDetour {
-    struct Route: Equatable {
+package struct LeaderDetour {
+    package struct Route: Equatable {
         var follower: MasterTarget
         var leader: MasterTarget
+
+        package init(follower: MasterTarget, leader: MasterTarget) {
+            (self.follower, self.leader) = (follower, leader)
+        }
     }
     /// Followers stop naming a dead leader sooner than this, so a failover causes no detour.
     private static let patience = Interval.milliseconds(1_500)
@@ -23,13 +27,15 @@ struct LeaderDetour {
     private var failures: [String: (first: Instant, last: Instant)] = [:]
     private var nextProbe = Instant.zero
 
+    package init() {}
+
     /// The master to which `master` is to forward requests, if any.
     func leader(behind master: MasterTarget) -> MasterID? {
         route?.follower == master ? route?.leader.id : nil
     }
 
     /// An attempt that began at `start` got no reply.
-    mutating func fail(_ master: MasterTarget, since start: Instant, now: Instant) {
+    package mutating func fail(_ master: MasterTarget, since start: Instant, now: Instant) {
         failures = failures.filter { start - $0.value.last < Self.memory }
         failures[master.address.network] = (failures[master.address.network]?.first ?? start, now)
         if route?.follower == master { route = nil }
@@ -37,13 +43,18 @@ struct LeaderDetour {
 
     /// Takes a redirect. `offered` is nil if the follower cannot forward. Returns true if the
     /// client stays with the follower.
-    mutating func redirect(offering offered: Route?, now: Instant) -> Bool {
+    package mutating func redirect(offering offered: Route?, now: Instant) -> Bool {
         route = nil
-        guard let offered, let (first, last) = failures[offered.leader.address.network],
-            last - first >= Self.patience, now - last < Self.memory
+        // If the follower has failed too, then all masters or this client's network were down.
+        guard let offered, hasKeptFailing(offered.leader, now),
+            !hasKeptFailing(offered.follower, now)
         else { return false }
         (route, nextProbe) = (offered, now)
         return true
+    }
+    private func hasKeptFailing(_ master: MasterTarget, _ now: Instant) -> Bool {
+        guard let (first, last) = failures[master.address.network] else { return false }
+        return last - first >= Self.patience && now - last < Self.memory
     }
 
     /// The leader, if it is time to test the direct path.
