@@ -209,6 +209,19 @@ extension PathCell {
         #expect(own.listed() == ["v/old", "v/old", "v/a", "v/b", "v/c"])
     }
 
+    @Test("The deleted bytes of a volume include writes after the removal")
+    func writtenAfterRemoval() {
+        var own = PathCell()
+        let (file, root) = (own.make("v/a", size: 5), own.inode("v"))
+        own.cell.succeeds(.link(file, parent: root, name: [UInt8](name: "b")))
+        own.remove("v/a")
+        _ = own.cell.unlink("b", in: root, holders: [own.cell.session])
+        own.cell.extend(file, to: 9 << 20)
+        own.cell.succeeds(.releaseOrphans([file]))
+        let usage = own.tree.deleted.shownUsage(in: own.tree.volume(of: root))
+        #expect(usage == VolumeUsage(bytes: 9 << 20, files: 2))
+    }
+
     @Test("A full cell purges the files that hold its space")
     func shortage() {
         var own = PathCell()

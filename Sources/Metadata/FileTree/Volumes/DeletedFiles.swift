@@ -46,6 +46,13 @@ package struct DeletedFiles: Sendable {
 
     package var count: Int { rows.count }
     package func usage(in volume: VolumeID) -> VolumeUsage { totals[volume]?.usage ?? .zero }
+    /// The usage that operators see. A row has the size at the removal, but its holders may have
+    /// written more.
+    package func shownUsage(in volume: VolumeID) -> VolumeUsage {
+        var shown = usage(in: volume)
+        shown.bytes = max(shown.bytes, weight(in: volume).bytes)
+        return shown
+    }
     /// The allocated bytes and the number of the rows that have details.
     func weight(in volume: VolumeID) -> VolumeUsage { totals[volume]?.weight ?? .zero }
     func count(in volume: VolumeID) -> UInt64 {

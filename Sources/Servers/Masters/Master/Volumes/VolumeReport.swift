@@ -189,7 +189,7 @@ struct VolumeReport {
             var status = VolumeStatus(volume, path: path)
             if let key, !tree.isManaged(volume.parent, by: key) { status.volume.parent = .none }
             (status.used, status.deleted) = (
-                tree.volumes.used(in: volume.id), tree.deleted.usage(in: volume.id)
+                tree.volumes.used(in: volume.id), tree.deleted.shownUsage(in: volume.id)
             )
             status.snapshots = UInt32(tree.snapshots.listedCount(of: volume.id))
             status.metadata = tree.metadata(in: volume.id)
@@ -225,7 +225,7 @@ struct VolumeReport {
         (facts.shortage, facts.warning) = (resources.shortage, resources.warning)
         facts.snapshotBytes = jobs.retained.values.reduce(0, +)
         facts.deletedBytes =
-            sizes.map { tree.deleted.usage(in: $0.volume.id) }.reduce(.zero, +).bytes
+            sizes.map { tree.deleted.shownUsage(in: $0.volume.id) }.reduce(.zero, +).bytes
         if resources.needsMemory || facts.warning != nil {
             let largest = sizes.sorted { $0.metadata.total > $1.metadata.total }
             facts.largest = holders(largest.prefix(Self.namedHolders))
