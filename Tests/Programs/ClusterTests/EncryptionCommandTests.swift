@@ -18,7 +18,8 @@ import Testing
 
     @Test("A converted cell has no names or content on its disks, and needs only its key file")
     func lifecycle() throws {
-        try Cell.with(["--segment-size", "4MiB", "--masters", "1"], mounted: false) { cell in
+        let options = ["--segment-size", "4MiB", "--masters", "1", "--disks", "2"]
+        try Cell.with(options, mounted: false) { cell in
             try cell.shell(
                 Self.start + """
                     m volume create /v --code 2+1 --cold-after 10s --yes; store one
@@ -29,7 +30,7 @@ import Testing
                     for server in $c/master-*/ $c/chunkserver-*/; do m encrypt disk $server; done
                     m up $c; store two; soon m health | grep 'martlet key check'
                     { m master list; m chunkserver list; } >lists
-                    test "$(grep -c 'yes, key on same device' lists)" = 4
+                    test "$(grep -c 'yes, key on same device' lists)" = 7
                     cat safe.key | m key check -; test "$(m health | grep -c 'key check')" = 0
                     m key rotate; soon logged 'rotation started'; m key rotate --finish
                     soon logged 'rotation finished'; m health | grep 'martlet key check'

@@ -86,7 +86,7 @@ struct EncryptDisk: ParsableCommand {
             the server refuses the disk until then.
             """)
 
-    @Argument(help: "A --disk of a chunk server, or the --dir of a server without one.")
+    @Argument(help: "A --disk of a chunk server, or the --dir of a server with the disks in it.")
     var directory: String
     @Option(help: "The cell's key file (default: $MARTLET_KEY, or that of the configured cell).")
     var key: String?
@@ -98,12 +98,16 @@ struct EncryptDisk: ParsableCommand {
             throw MartletError(
                 .refusedAsUnsafe, "\(keyPath) has no storage key: run martlet encrypt cell first")
         }
-        let inner = directory + "/disk"
-        let path = DiskFolder.superblock(of: inner) == nil ? directory : inner
-        if let superblock = DiskFolder.superblock(of: path), let cell = file.cell {
-            try DiskFolder.check(path, superblock, isIn: cell)
+        let inner = DiskFolder.paths(of: ServerID.disks, in: directory).filter {
+            DiskFolder.superblock(of: $0) != nil
         }
-        try withProgress { try encrypt(path, with: storage, $0) }
+        let paths = inner.isEmpty ? [directory] : inner
+        for path in paths {
+            if let superblock = DiskFolder.superblock(of: path), let cell = file.cell {
+                try DiskFolder.check(path, superblock, isIn: cell)
+            }
+        }
+        try withProgress { for path in paths { try encrypt(path, with: storage, $0) } }
     }
 
     private func encrypt(_ path: String, with key: StorageKey, _ progress: ToolProgress)

@@ -72,10 +72,8 @@ struct CellStarter {
         for member in description.masters where !hasLostMasters { try startMaster(member) }
         let capacity = description.capacity.map { ["--capacity", "\($0)"] } ?? []
         for member in description.chunkServers {
-            let disk = folder.folder(of: member.name) + "/disk"
-            let disks = (1...description.disks).flatMap { number in
-                ["--disk", number == 1 ? disk : "\(disk)-\(number)"]
-            }
+            let disks = DiskFolder.paths(of: description.disks, in: folder.folder(of: member.name))
+                .flatMap { ["--disk", $0] }
             try start(
                 member.name,
                 ["chunkserver", "serve", "--masters", peers, "--name", member.name]

@@ -6,6 +6,11 @@ import LogStore
 import MartletKit
 
 enum DiskFolder {
+    /// The disks that `up` creates in a server's directory.
+    static func paths(of count: Int, in directory: String) -> [String] {
+        (1...count).map { directory + ($0 == 1 ? "/disk" : "/disk-\($0)") }
+    }
+
     /// Nil: it is new, or can't be read, which the loop of its server will find out.
     static func superblock(of path: String) -> Superblock? {
         try? DiskEncryption.superblock(of: path)
