@@ -29,8 +29,15 @@ LARGE_SCOPES = {
     }.items()
     for scope in scopes
 }
-# These start first, so that no job runs alone at the end.
-LONG_JOBS = re.compile(r"\b(Alert|Alike|Fault|Key|LayerWorker|ReleasedCell|S3\w*|Transfer)Tests$")
+# These suites take a minute or more. They start first, so that no job runs alone at the end.
+SLOW_SUITES = {
+    f"{CLUSTER}.{name}Tests"
+    for name in (
+        *("Alert", "Alike", "Application", "Fault", "Key", "LayerWorker", "Library"),
+        *("ReleasedCell", "Restart", "S3", "S3Client", "Transfer", "TwoMounts"),
+        *("VolumeCommand", "VolumeRecovery"),
+    )
+}
 
 # Markers in the source of a test.
 SCENARIO = r'Scenario\.isChosen\("(.+?)"\)'
@@ -115,7 +122,7 @@ def short_tests(
         pattern = rf"{name}\." if is_whole_module else ""
         jobs.append(tests_job(name, members, *variables, builds=(bundle,), pattern=pattern))
     return sorted(
-        jobs, key=lambda j: (j.load is Load.ALONE, not LONG_JOBS.search(j.name), -j.tests)
+        jobs, key=lambda j: (j.load is Load.ALONE, j.name not in SLOW_SUITES, -j.tests)
     )
 
 
@@ -258,12 +265,19 @@ def mutants() -> Iterator[Job]:
         yield replace(job, starts_cells=CLUSTER in modules)
 
 
+def slow_suites() -> list[Job]:
+    return short_tests(test for test in TESTS if test.group in SLOW_SUITES)
+
+
 def ci(tree: Tree) -> Iterator[Job]:
     yield from lint()
     yield from manual()
-    yield from short_tests(t for t in TESTS if not (t.name in LARGE_SCOPES or is_seed(t)))
+    yield from sample(slow_suites(), len(SLOW_SUITES) // 3, tree)
+    yield from short_tests(
+        t for t in TESTS if not (t.name in LARGE_SCOPES or t.group in SLOW_SUITES or is_seed(t))
+    )
     seeds = short_tests(filter(is_seed, TESTS))
-    yield from sample(seeds, (len(seeds) + 1) // 2, tree)
+    yield from sample(seeds, len(seeds) // 3, tree)
     yield from sample(short_scenarios(), 2, tree)
     for program, sources in ("explore", "tools/testing/explore"), ("bench", "tools/bench/micro"):
         reads = (*PRODUCT, *swift.UNIT_TESTS_READ, sources)
@@ -275,13 +289,20 @@ def table(tree: Tree) -> list[Stage]:
     return [
         Stage(
             "ci",
-            "lint, unit tests, a few simulator seeds, cluster tests and two scenarios",
+            "lint, unit tests, short cluster tests, and samples of seeds, suites and scenarios",
             tuple(ci(tree)),
             needs=(machine.fuse,),
             installs=(LINTERS, S3_CLIENTS, "unpack_prometheus"),
         ),
         # The simulator's short build precedes those of other trees, so its seeds run meanwhile.
         Stage("seeds", "the whole range of simulator seeds", tuple(at_full_length(is_seed))),
+        Stage(
+            "suites",
+            "the slow suites of cluster tests",
+            tuple(slow_suites()),
+            needs=(machine.fuse,),
+            installs=(S3_CLIENTS, "unpack_prometheus"),
+        ),
         Stage(
             "scenarios",
             "every fault scenario with real processes",

@@ -212,12 +212,14 @@ class TableTests(unittest.TestCase):
         paths = {path for _, job in self.jobs for path in job.reads}
         self.assertEqual([path for path in paths if not (ROOT / path).exists()], [])
         self.assertLessEqual(stages.SLOW_SCENARIOS, {job.name for _, job in self.jobs})
+        self.assertLessEqual(stages.SLOW_SUITES, {job.name for _, job in self.jobs})
         self.assertLessEqual(stages.LARGE_SCOPES, {test.name for test in stages.TESTS})
 
-    def test_ci_gives_each_simulator_scenario_its_turn(self) -> None:
-        trees = [mock.Mock(digest=mock.Mock(return_value=bytes([first]))) for first in (0, 1)]
-        chosen = {job for tree in trees for job in stages.ci(tree)}
-        self.assertLessEqual(set(stages.short_tests(filter(stages.is_seed, stages.TESTS))), chosen)
+    def test_ci_gives_each_simulator_scenario_and_slow_suite_its_turn(self) -> None:
+        trees = [mock.Mock(digest=mock.Mock(return_value=bytes([first]))) for first in range(4)]
+        chosen = {job.name for tree in trees for job in stages.ci(tree)}
+        seeds = {job.name for job in stages.short_tests(filter(stages.is_seed, stages.TESTS))}
+        self.assertLessEqual(seeds | stages.SLOW_SUITES, chosen)
 
     def test_a_cluster_suite_reads_the_shared_code_and_its_own(self) -> None:
         (job,) = (job for _, job in self.jobs if job.name == "ClusterTests.LockTests")
