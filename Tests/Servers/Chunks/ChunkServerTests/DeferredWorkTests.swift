@@ -46,6 +46,9 @@ import Wire
         #expect(cutOff.counts.reads == 1 && cutOff.replies[unanswered] == nil)
         cutOff.run(.seconds(1))
         #expect(cutOff.replies[unanswered].flatMap { try? ReadReply($0) }?.status == .notServing)
+        let next = cutOff.read(set: 1, block: 0)
+        cutOff.run(.milliseconds(10))
+        #expect(cutOff.replies[next].flatMap { try? ReadReply($0) }?.status == .notServing)
     }
 
     @Test("A backup refuses to read a write until it learns of the commit, which needs no traffic")

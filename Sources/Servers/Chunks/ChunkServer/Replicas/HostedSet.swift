@@ -99,7 +99,7 @@ struct LeaseWait: Sendable {
     private var reads: [Read] = []
     /// The time at which the reads are refused or served as on a backup; nil if none waits.
     private(set) var deadline: Instant?
-    /// The last wait ended without a lease.
+    /// The last wait ended without a lease, and none has been granted since.
     private(set) var hasFailed = false
 
     mutating func hold(_ read: Read, now: Instant) {

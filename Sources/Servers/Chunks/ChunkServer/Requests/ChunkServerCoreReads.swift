@@ -114,7 +114,6 @@ extension ChunkServerCore {
                 sets[index].trims.hold((asker, request))
                 return logCuts(context, request.chunk, index)
             }
-            if hasLease { sets[index].leaseWait.noteLease() }
             let hasFailed = sets[index].leaseWait.hasFailed
             // The index answers a query for sizes at once, with no later check of the lease.
             if hasLease || request.count > 0 && !hasFailed {
@@ -124,9 +123,9 @@ extension ChunkServerCore {
                         asker: asker, request: request, set: index, epoch: epoch,
                         through: committed))
             }
-            guard request.backupFrom != nil, hasFailed else {
-                return awaitLease(.unread((asker, request)), index)
-            }
+            // An idle set keeps a member that its primary cannot reach (C22). After one wait has
+            // failed, reads are therefore answered at once, as on a backup.
+            guard hasFailed else { return awaitLease(.unread((asker, request)), index) }
             wantLease(index)
         }
         guard let number = request.backupFrom else {
@@ -164,6 +163,9 @@ extension ChunkServerCore {
 
     /// Reads that wait for the lease of their set's primary: on, or away if it took too long.
     mutating func wakeReads(_ index: Int) {
+        if sets[index].leaseWait.hasFailed, sets[index].replica.hasLease(now: now) {
+            sets[index].leaseWait.noteLease()
+        }
         guard let deadline = sets[index].leaseWait.deadline else { return }
         let hasLease = sets[index].replica.hasLease(now: now)
         guard hasLease || !sets[index].isServing || deadline <= now else { return }
