@@ -10,6 +10,7 @@ import Wire
     func findings() throws {
         var overview = SampleCell().overview
         let client = ClientDetail(session: SessionID(rawValue: 8), label: "mount")
+        let relayed = RelayedClient(client: client, follower: MasterID(rawValue: 2))
         overview.gray = GrayFaults(
             masters: [MasterID(rawValue: 3)],
             disks: [
@@ -17,13 +18,14 @@ import Wire
                     disk: DiskID(rawValue: 101), cause: .slow, outages: 0, pauseSeconds: 0),
                 ImpairedDisk(
                     disk: DiskID(rawValue: 104), cause: .flapping, outages: 5, pauseSeconds: 40),
-            ], clients: [RelayedClient(client: client, follower: MasterID(rawValue: 2))])
+            ], clients: [relayed, relayed])
         let text = try HealthReport(overview, UnaskedLeader()).text
         for part in [
             "DISK_SLOW: server-1 delays writes", "LINK_BROKEN: master 3 does not hear the leader",
             "SERVER_FLAPPING: server-4 has lost its connection 5 times, and gets no new data",
             "CLIENT_CANNOT_REACH: client 8 (mount) cannot reach the leader",
         ] { #expect(text.contains(part)) }
+        #expect(text.ranges(of: "forwards its requests").count == 1)
     }
 
     @Test("The advice is to start a server only if nothing listens at its address")
