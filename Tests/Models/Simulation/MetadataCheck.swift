@@ -160,7 +160,8 @@ struct MetadataReplay {
             let low = allowsStale ? .none : low
             return verdict(query, reply, operation.session, low: low, high: operation.chosen)
         case .change(.openSession(let nonce, _)): found = sessions[nonce] ?? []
-        case .change(.lock(_, waits: true)) where reply.isHeld:
+        case .change(.lock(_, waits: true))
+        where reply.isHeld || reply == .outcome(.failed(.deadlock)):
             // The leader may say so without asking the log.
             return .success(low)
         case .change:
