@@ -50,6 +50,17 @@ extension PathCell {
         #expect(try own.counts("") == [7, 1, 5] && auditFaults(of: own.tree) == 0)
     }
 
+    @Test("A moved directory takes its stored totals along (Q5)")
+    func movedTotals() throws {
+        var own = PathCell()
+        for path in ["a", "a/b", "c"] { own.make(path, .directory) }
+        own.make("a/b/f", size: 100)
+        // After a checkpoint is loaded, no difference is pending.
+        own.cell.replace(with: try decode(encode(own.cell.metadata)))
+        own.move("a/b", to: "c/b")
+        #expect(try own.counts("a") == [0, 0, 1] && own.counts("c") == [100, 1, 2])
+    }
+
     @Test("A file with links in two directories counts once, and the other one names it")
     func hardLinks() throws {
         var own = PathCell()
