@@ -94,6 +94,9 @@ final class ConvergenceScenario: CodedCell, Scenario, @unchecked Sendable {
         world.crash(node, power: true)
         node.disk = image
         world.start(node)
+        // A server has no chunks until it has read its disk.
+        wait(.seconds(2))
+        if !surplus().isEmpty { reached.insert("old-shards") }
     }
 
     /// Two of three hosts are down until the repairs have put all replicas on the third.

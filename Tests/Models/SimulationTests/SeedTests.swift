@@ -324,7 +324,8 @@ private func expectNoFailure(
     func convergence() async throws {
         try await expectNoFailure(
             "convergence", from: 0, count: 100, batch: 4,
-            probes: ["changes", "clones", "oldImage", "outage"], rare: ["code-removed", "crowded"])
+            probes: ["changes", "clones", "oldImage", "outage"],
+            rare: ["code-removed", "crowded", "old-shards"])
     }
 
     @Test("A tenant's lost clients, lost replicas and full quota delay no other tenant")
