@@ -207,7 +207,8 @@ def free_space(samba):
     martlet("quota", "set", "/home", "--user", "bob", "--size", "10M")
     put(LOCAL / "four", bytes(4 << 20))
     samba.run("bob", "bob", "put four", LOCAL)
-    assert space("bob", "bob") == (10, 6)
+    # The size of a closed file is committed within a second.
+    eventually("the file counts", lambda: space("bob", "bob") == (10, 6))
     assert space("ann", "ann") == (64, 64)
     assert refusal(samba, "bob", "bob", "put four second; put four third") == "DISK_FULL"
     martlet("quota", "set", "/projects", "--group", "lab", "--size", "100M")
