@@ -18,14 +18,13 @@ import Wire
                     disk: DiskID(rawValue: 101), cause: .slow, outages: 0, pauseSeconds: 0),
                 ImpairedDisk(
                     disk: DiskID(rawValue: 104), cause: .flapping, outages: 5, pauseSeconds: 40),
-            ], clients: [relayed, relayed])
+            ], clients: [relayed])
         let text = try HealthReport(overview, UnaskedLeader()).text
         for part in [
             "DISK_SLOW: server-1 delays writes", "LINK_BROKEN: master 3 does not hear the leader",
             "SERVER_FLAPPING: server-4 has lost its connection 5 times, and gets no new data",
             "CLIENT_CANNOT_REACH: client 8 (mount) cannot reach the leader",
         ] { #expect(text.contains(part)) }
-        #expect(text.ranges(of: "forwards its requests").count == 1)
     }
 
     @Test("The advice is to start a server only if nothing listens at its address")

@@ -16,10 +16,7 @@ extension CellOverview {
                     text:
                         "master \(master) does not hear \(leaderText)")
             }
-        case .clientCannotReach:
-            // A command can have several connections.
-            Dictionary(gray.clients.map(fault(of:)).map { ($0.text, $0) }) { first, _ in first }
-                .values.sorted { $0.text < $1.text }
+        case .clientCannotReach: gray.clients.map(fault(of:))
         case .serverFlapping: gray.disks.filter { $0.cause == .flapping }.compactMap(fault(of:))
         case .diskSlow: gray.disks.filter { $0.cause == .slow }.compactMap(fault(of:))
         default: []

@@ -16,11 +16,11 @@ import Wire
         leader = try #require(group.leader)
     }
 
-    private func forward(_ request: UInt64, to master: Int) {
+    private func forward(_ request: UInt64, to master: Int, connection: UInt64 = 5) {
         let frame = MetadataRequest(session: .none, query: .read(.format)).frame(request: request)
         group.deliver(
             frame.forwarded(to: MasterID(rawValue: UInt16(master + 1))),
-            from: .client(ConnectionID(rawValue: 5)), to: follower)
+            from: .client(ConnectionID(rawValue: connection)), to: follower)
         group.run(milliseconds: 50)
     }
 
@@ -53,6 +53,13 @@ import Wire
         #expect(relayedClients(after: 3) == 0)
         group.run(milliseconds: 11_000)
         #expect(relayedClients(after: 4) == 1)
+    }
+
+    @Test("The leader lists a command with several connections once")
+    func severalConnections() {
+        for number: UInt64 in [1, 2] { forward(number, to: leader, connection: number) }
+        #expect(group.replies.count == 2)
+        #expect(group.cores[leader]?.report?.grayFaults.clients.count == 1)
     }
 
     @Test("A request that a later one has overtaken is dropped")

@@ -192,7 +192,11 @@ package struct CellReport {
         let deaf = local.masters.members.map(\.id).filter {
             local.log.paths.isDeaf($0, now: context.now)
         }
-        return GrayFaults(masters: deaf, disks: cluster.impairedDisks, clients: clients)
+        // A command can have several connections.
+        var seen: Set<RelayedClient> = []
+        return GrayFaults(
+            masters: deaf, disks: cluster.impairedDisks,
+            clients: clients.filter { seen.insert($0).inserted })
     }
 
     package var hosts: HostFacts {
