@@ -22,8 +22,8 @@ package struct MetadataRestore {
     package struct Place {
         package let id: MasterID
         let folder: String
-        var disk: String { folder + "/disk" }
-        var temporary: String { folder + "/disk.loading" }
+        var disk: String { ServerDirectory.disk(in: folder) }
+        var temporary: String { disk + ".loading" }
 
         package init(id: MasterID, folder: String) {
             self.id = id

@@ -7,6 +7,7 @@ import Glibc
 import MartletAdmin
 import MartletKit
 import Mount
+import Node
 import Platform
 import Wire
 
@@ -67,7 +68,7 @@ struct CellStarter {
         let hasLostMasters =
             !veterans.isEmpty
             && !description.masters.contains {
-                LocalFile.exists(folder.folder(of: $0.name) + "/disk")
+                LocalFile.exists(ServerDirectory.disk(in: folder.folder(of: $0.name)))
             }
         for member in description.masters where !hasLostMasters { try startMaster(member) }
         let capacity = description.capacity.map { ["--capacity", "\($0)"] } ?? []

@@ -133,7 +133,7 @@ struct ChunkServerServe: ParsableCommand {
         running.stop()
     }
 
-    private var defaultPath: String { server.dir + "/disk" }
+    private var defaultPath: String { ServerDirectory.disk(in: server.dir) }
     private var paths: [String] { disk.isEmpty ? [defaultPath] : disk }
 
     /// Fails only if no disk can be used.

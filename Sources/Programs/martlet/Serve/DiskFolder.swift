@@ -4,11 +4,12 @@ import Base
 import DiskIO
 import LogStore
 import MartletKit
+import Node
 
 enum DiskFolder {
     /// The disks that `up` creates in a server's directory.
     static func paths(of count: Int, in directory: String) -> [String] {
-        (1...count).map { directory + ($0 == 1 ? "/disk" : "/disk-\($0)") }
+        (1...count).map { ServerDirectory.disk($0, in: directory) }
     }
 
     /// Nil: it is new, or can't be read, which the loop of its server will find out.

@@ -75,7 +75,7 @@ struct MasterServe: ParsableCommand {
         }
         let own = masters.first { $0.id == id }?.address.network
         try server.checkReachable(by: masters, advertised: own, isMaster: true)
-        let disk = server.dir + "/disk"
+        let disk = ServerDirectory.disk(in: server.dir)
         let (keys, cell) = try server.prepare(mark: "disk/superblock")
         try DiskFolder.check(disk, isOf: .master(id), in: cell)
         if let refusal = DiskFolder.refusal(toOpen: disk, with: keys.storage) { throw refusal }
