@@ -106,7 +106,6 @@ struct LeaseWait: Sendable {
         if deadline == nil { deadline = now + Self.limit }
         reads.append(read)
     }
-    mutating func noteLease() { hasFailed = false }
     mutating func end(hasLease: Bool) -> [Read] {
         (deadline, hasFailed) = (nil, !hasLease)
         return exchange(&reads, with: [])

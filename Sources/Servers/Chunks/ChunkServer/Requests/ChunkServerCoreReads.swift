@@ -163,12 +163,11 @@ extension ChunkServerCore {
 
     /// Reads that wait for the lease of their set's primary: on, or away if it took too long.
     mutating func wakeReads(_ index: Int) {
-        if sets[index].leaseWait.hasFailed, sets[index].replica.hasLease(now: now) {
-            sets[index].leaseWait.noteLease()
-        }
-        guard let deadline = sets[index].leaseWait.deadline else { return }
+        let deadline = sets[index].leaseWait.deadline
+        guard deadline != nil || sets[index].leaseWait.hasFailed else { return }
         let hasLease = sets[index].replica.hasLease(now: now)
-        guard hasLease || !sets[index].isServing || deadline <= now else { return }
+        let isOver = deadline.map { $0 <= now || !sets[index].isServing } ?? false
+        guard hasLease || isOver else { return }
         for waiting in sets[index].leaseWait.end(hasLease: hasLease) {
             switch waiting {
             case .unread(let read): resume(read, hasLease: hasLease, index)
