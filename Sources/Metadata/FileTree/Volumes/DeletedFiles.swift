@@ -46,8 +46,8 @@ package struct DeletedFiles: Sendable {
 
     package var count: Int { rows.count }
     package func usage(in volume: VolumeID) -> VolumeUsage { totals[volume]?.usage ?? .zero }
-    /// The usage that operators see. A row has the size at the removal, but its holders may have
-    /// written more.
+    /// The usage that operators see: the sizes at the removals, but at least the allocated bytes.
+    /// The holders of a file may have written more after its removal.
     package func shownUsage(in volume: VolumeID) -> VolumeUsage {
         var shown = usage(in: volume)
         shown.bytes = max(shown.bytes, weight(in: volume).bytes)
