@@ -18,7 +18,7 @@ SLOW_SCENARIOS = {
     *("many-power-cuts", "corrupt-two-logs", "clock-skew", "shifted-cell", "cut-off-writer"),
     *("grow-and-shrink", "broken-links", "avoid-slow-disk", "old-hosts"),
     *("coded-load", "coded-full-cell", "coded-recovery", "coded-accidents", "coded-claim"),
-    "media",
+    *("media", "messages"),
 }
 # The model checker's largest scopes belong to the stage long.
 LARGE_SCOPES = {
