@@ -133,7 +133,7 @@ package final class Reporter: Sendable {
             let primary = data.routes.view(of: set).flatMap(SetRoutes.primary(of:))
             return primary.map { unreachable.contains($0.server) } ?? false
         }
-        // Only a mount confirms a write before it is durable, so only a mount can lose one.
+        // The library, the commands and the gateway return a failed write to their caller instead.
         let lost = isMount ? data.losses.summary : (count: 0, paths: [])
         let isWriting = state.withLock { $0.demandEnd } > BootClock.now()
         return ClientReport(

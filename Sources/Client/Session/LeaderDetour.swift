@@ -1,8 +1,8 @@
 // Decides when a client sends its requests through a follower (C27, decision 0055).
 //
 //   state    event                                                    next state
-//   direct   a follower names a leader that has kept failing here,    detour through it
-//            and the follower has not kept failing
+//   direct   a follower names a leader, and this client's requests    detour through it
+//            have kept failing at that leader but not at the follower
 //   detour   the follower fails, or names another leader              direct
 //   detour   a padded probe of the leader returns                     direct
 

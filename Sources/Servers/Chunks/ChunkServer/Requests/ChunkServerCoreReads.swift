@@ -161,7 +161,7 @@ extension ChunkServerCore {
         sets.index(of: set).map { sets[$0].replica.hasLease(now: now) } ?? false
     }
 
-    /// Reads that wait for the lease of their set's primary: on, or away if it took too long.
+    /// Resumes or refuses the reads that wait for the primary's lease, once the wait has ended.
     mutating func wakeReads(_ index: Int) {
         let deadline = sets[index].leaseWait.deadline
         guard deadline != nil || sets[index].leaseWait.hasFailed else { return }
