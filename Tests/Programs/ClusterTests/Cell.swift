@@ -12,8 +12,13 @@ import Synchronization
 import Testing
 
 final class Cell {
-    /// Short, because the paths of Unix sockets are bounded.
-    static let root = "/tmp/martlet-test"
+    /// The folder for cells and for the output of commands, created on first use. Its path is
+    /// short, because the paths of Unix sockets are bounded.
+    static let root: String = {
+        let path = "/tmp/martlet-test"
+        mkdir(path, 0o755)
+        return path
+    }()
     /// The program: MARTLET, or what lies beside the tests.
     static let program: String = {
         if let path = getenv("MARTLET") { return String(cString: path) }
@@ -88,7 +93,6 @@ final class Cell {
 
     /// A folder without a cell yet.
     init() throws {
-        mkdir(Self.root, 0o755)
         _ = Self.removeLeftovers
         folder = "\(Self.root)/\(getpid())-\(Self.next())"
         guard mkdir(folder, 0o755) == 0 else { throw TestFailure("\(folder): errno \(errno)") }
