@@ -16,11 +16,15 @@ import Wire
         leader = try #require(group.leader)
     }
 
-    private func forward(_ request: UInt64, to master: Int, connection: UInt64 = 5) {
+    private func send(_ request: UInt64, to master: Int, through relay: Int, connection: UInt64) {
         let frame = MetadataRequest(session: .none, query: .read(.format)).frame(request: request)
         group.deliver(
             frame.forwarded(to: MasterID(rawValue: UInt16(master + 1))),
-            from: .client(ConnectionID(rawValue: connection)), to: follower)
+            from: .client(ConnectionID(rawValue: connection)), to: relay)
+    }
+
+    private func forward(_ request: UInt64, to master: Int) {
+        send(request, to: master, through: follower, connection: 5)
         group.run(milliseconds: 50)
     }
 
@@ -55,11 +59,15 @@ import Wire
         #expect(relayedClients(after: 4) == 1)
     }
 
-    @Test("The leader lists a command with several connections once")
+    @Test("The leader lists a command once, and its connections displace no other client")
     func severalConnections() {
-        for number: UInt64 in [1, 2] { forward(number, to: leader, connection: number) }
-        #expect(group.replies.count == 2)
-        #expect(group.cores[leader]?.report?.grayFaults.clients.count == 1)
+        let limit = UInt64(CellDiagnostics.clientLimit)
+        for number in 1...limit { send(number, to: leader, through: follower, connection: number) }
+        group.run(milliseconds: 50)
+        send(limit + 1, to: leader, through: (leader + 2) % 3, connection: 1)
+        group.run(milliseconds: 50)
+        #expect(group.replies.count == limit + 1)
+        #expect(group.cores[leader]?.report?.grayFaults.clients.count == 2)
     }
 
     @Test("A request that a later one has overtaken is dropped")

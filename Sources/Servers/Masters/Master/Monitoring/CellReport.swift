@@ -177,15 +177,14 @@ package struct CellReport {
         // Clients also turn to a follower while the log stalls, and return only some time later.
         let hasStalled = leader.requests.hasStalled(within: Limits.sessionTerm, now: context.now)
         let relayed = hasStalled ? [] : local.clients.relay.active(now: context.now)
-        let remotes = relayed.prefix(CellDiagnostics.clientLimit)
-        let sessions = remotes.isEmpty ? [] : metadata.sessions.views
-        let clients = remotes.map { remote in
+        let clients = relayed.map { remote in
             // Match the key too, because a client could claim the session of another key.
-            let session = sessions.first {
-                $0.id == remote.session && metadata.keys.keyID(of: $0.id) == remote.envelope.key
-            }
+            let isOwn =
+                metadata.sessions.contains(remote.session)
+                && metadata.keys.keyID(of: remote.session) == remote.envelope.key
+            let session = isOwn ? remote.session : SessionID.none
             let client = ClientDetail(
-                session: session?.id ?? SessionID.none, label: session?.label ?? "",
+                session: session, label: metadata.sessions.label(of: session),
                 address: remote.envelope.host)
             return RelayedClient(client: client, follower: remote.follower)
         }
