@@ -8,6 +8,7 @@ import DiskIO
 import LogStore
 import MartletAdmin
 import MartletKit
+import Node
 import Transport
 import VolumeTools
 import Wire
@@ -98,7 +99,7 @@ struct EncryptDisk: ParsableCommand {
             throw MartletError(
                 .refusedAsUnsafe, "\(keyPath) has no storage key: run martlet encrypt cell first")
         }
-        let inner = DiskFolder.paths(of: ServerID.disks, in: directory).filter {
+        let inner = ServerDirectory.disks(ServerID.disks, in: directory).filter {
             DiskFolder.superblock(of: $0) != nil
         }
         let paths = inner.isEmpty ? [directory] : inner

@@ -73,7 +73,7 @@ struct CellStarter {
         for member in description.masters where !hasLostMasters { try startMaster(member) }
         let capacity = description.capacity.map { ["--capacity", "\($0)"] } ?? []
         for member in description.chunkServers {
-            let disks = DiskFolder.paths(of: description.disks, in: folder.folder(of: member.name))
+            let disks = ServerDirectory.disks(description.disks, in: folder.folder(of: member.name))
                 .flatMap { ["--disk", $0] }
             try start(
                 member.name,

@@ -91,7 +91,7 @@ struct ChunkServerServe: ParsableCommand {
         let port = NetworkName(server.listen)?.port ?? 0
         let address = try address.map { try networkAddress($0, port: port) }
         try server.checkReachable(by: masters, advertised: address)
-        let (keys, cell) = try server.prepare(mark: ServerDisks.identityFile)
+        let (keys, cell) = try server.prepare(marker: "\(server.dir)/\(ServerDisks.identityFile)")
         let name = name ?? address ?? server.listen
         let logger = Logger(label: name)
         let targets = masters.map { MasterTarget(id: $0.id, address: $0.address) }

@@ -4,14 +4,8 @@ import Base
 import DiskIO
 import LogStore
 import MartletKit
-import Node
 
 enum DiskFolder {
-    /// The disks that `up` creates in a server's directory.
-    static func paths(of count: Int, in directory: String) -> [String] {
-        (1...count).map { ServerDirectory.disk($0, in: directory) }
-    }
-
     /// Nil: it is new, or can't be read, which the loop of its server will find out.
     static func superblock(of path: String) -> Superblock? {
         try? DiskEncryption.superblock(of: path)

@@ -76,7 +76,7 @@ struct MasterServe: ParsableCommand {
         let own = masters.first { $0.id == id }?.address.network
         try server.checkReachable(by: masters, advertised: own, isMaster: true)
         let disk = ServerDirectory.disk(in: server.dir)
-        let (keys, cell) = try server.prepare(mark: "disk/superblock")
+        let (keys, cell) = try server.prepare(marker: "\(disk)/\(DiskFile.superblock.path)")
         try DiskFolder.check(disk, isOf: .master(id), in: cell)
         if let refusal = DiskFolder.refusal(toOpen: disk, with: keys.storage) { throw refusal }
         let logger = Logger(label: "master-\(id)")

@@ -99,24 +99,23 @@ struct ServeOptions: ParsableArguments {
 
     var mounts: ExpectedMounts { ExpectedMounts(ofServerIn: dir) }
 
-    /// Takes the signals, starts the log and makes the folder. Comes first. `mark`: a file that is
-    /// in the folder of every server that ran once.
-    func prepare(mark: String) throws(MartletError) -> (keys: KeyRing, cell: CellID) {
+    /// Blocks the signals, starts the log and creates the directory, before any other step.
+    /// `marker` is the path of a file that exists once the server has run.
+    func prepare(marker: String) throws(MartletError) -> (keys: KeyRing, cell: CellID) {
         guard let path = CellOptions.keyPath(key) else {
             throw MartletError(
                 .usage,
                 "no cell key: use --key FILE or set MARTLET_KEY (`martlet init` creates one)"
             )
         }
-        let marked = "\(dir)/\(mark)"
-        if !LocalFile.exists(marked) {
+        if !LocalFile.exists(marker) {
             guard !mustExist else {
                 throw MartletError(
                     .notFound,
-                    "\(dir) contains no server data (\(mark) is missing): is its disk mounted? "
+                    "\(dir) contains no server data (\(marker) is missing): is its disk mounted? "
                         + "Omit --must-exist to initialize a new server")
             }
-            if let refusal = mounts.refusal(toFill: marked.directoryPart) { throw refusal }
+            if let refusal = mounts.refusal(toFill: marker.directoryPart) { throw refusal }
         }
         blockAwaitedSignals()
         try LocalFile.makeDirectories(dir)

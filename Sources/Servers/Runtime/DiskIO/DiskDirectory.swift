@@ -58,7 +58,8 @@ struct DiskDirectory {
     /// folder on a read-only file system opens too.
     init(_ path: String, mayBeReadOnly: Bool = false) throws(StorageError) {
         self.path = path
-        if mayBeReadOnly, Glibc.access(path + "/superblock", W_OK) != 0, errno == EROFS {
+        let superblock = "\(path)/\(DiskFile.superblock.path)"
+        if mayBeReadOnly, Glibc.access(superblock, W_OK) != 0, errno == EROFS {
             lock = try Self.lock(path + "/lock", O_RDONLY)
             directory = try OwnedDescriptor(path, O_RDONLY | O_DIRECTORY)
             segments = try OwnedDescriptor(path + "/segments", O_RDONLY | O_DIRECTORY)
