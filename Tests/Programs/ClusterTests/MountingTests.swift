@@ -69,10 +69,14 @@ import Testing
             #expect(try handle("where", "/in") == place + "/in\n")
             try cell.check("mounting.removed_handles", place)
 
-            // Two commands in a row, of which the second is quick.
+            // Either of two concurrent commands may take effect first. A new mount must stay.
             let leaving = try Running(["\(cell.folder)/umount.fuse.martlet", place])
-            try run([helper, source, place])
+            let coming = try Running([helper, source, place]).wait()
             #expect(try leaving.wait().status == 0)
+            if coming.status != 0 {
+                #expect(coming.status == 32 && coming.errors.contains("mounted there already"))
+                try run([helper, source, place])
+            }
             #expect(readText("/proc/self/mountinfo").contains("m\\040n"))
 
             let none = try Running([helper, cell.path + ":/none", cell.folder + "/link"]).wait()
