@@ -32,6 +32,23 @@ extension DelegatedTree {
         guard case .created(let attributes, _)? = made else { throw FileError.io }
         return attributes
     }
+    /// Creates files before the masters answer, and then answers until no request is left. If the
+    /// cell uses journals, the masters replace each reserved inode whose creation they have.
+    fileprivate mutating func commitFiles(_ count: Int, in parent: InodeID, isCellOn: Bool) throws {
+        for number in 0..<count { _ = try create(.file, Array("\(number)".utf8), in: parent) }
+        var replaced: UInt64 = 0
+        for _ in 0..<20 {
+            guard let request = nextRequest() else { return }
+            var outcome = Outcome.done
+            if case .reserve = request {
+                let inodes = (replaced..<told).map { InodeID(rawValue: 10_000 + $0) }
+                outcome = .reserved(Reservation(inodes: isCellOn ? inodes : [], truncation: 0))
+                replaced = told
+            }
+            _ = answered(request, outcome)
+        }
+        Issue.record("the requests do not end")
+    }
     fileprivate mutating func startReturn(_ directories: [InodeID]) {
         recall(directories)
         stopServing(directories)
@@ -58,6 +75,23 @@ extension DelegatedTree {
         core.tell()
         let told = core.unknown([inner.inode])
         #expect(told == [inner.inode])
+    }
+
+    @Test(
+        "A burst of creations is committed although the masters have no more inodes to reserve",
+        arguments: [Limits.reservedInodes * 3 / 4, Limits.reservedInodes])
+    func burst(count: Int) throws {
+        var core = DelegatedTree.started(directory)
+        try core.commitFiles(count, in: directory, isCellOn: true)
+        #expect(core.untold == 0 && !core.isOff)
+        _ = try core.create(.file, name, in: directory)
+    }
+
+    @Test("A client stops asking for inodes once the cell has turned journals off")
+    func turnedOff() throws {
+        var core = DelegatedTree.started(directory)
+        try core.commitFiles(Limits.reservedInodes * 3 / 4, in: directory, isCellOn: false)
+        #expect(core.untold == 0 && core.isOff)
     }
 
     @Test("The release of an orphan does not overtake its last change in the journal (K16)")

@@ -47,6 +47,8 @@ struct ChangeJournal: Sendable {
     var affectedInodes: Set<InodeID> {
         Set(affected.compactMap(\.self)).union(dependencies.lazy.map(\.file))
     }
+    /// Whether an unconfirmed change has taken an inode that the masters still count as reserved.
+    var usesReservedInode: Bool { entries.contains(where: \.change.createsInode) }
     var isUrgent: Bool { awaited > confirmed || entries.count >= Limits.journalBatch }
     var hasBatch: Bool { inFlight == 0 && sendable > confirmed }
     private var obstacle: Dependency? { dependencies.first { $0.state != .stored } }
@@ -147,6 +149,14 @@ extension Change {
         case .link: touched.first
         case .rename: touched.dropFirst(2).first
         default: touched.last
+        }
+    }
+
+    fileprivate var createsInode: Bool {
+        switch self {
+        case .create: true
+        case .rename(_, _, _, _, _, _, let whiteout, _): whiteout != nil
+        default: false
         }
     }
 

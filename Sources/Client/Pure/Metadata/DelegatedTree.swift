@@ -14,6 +14,8 @@
 //  1. The partial tree applies the masters' rules, so the masters reach the same results.
 //  2. A call that waits for a returning directory waits only for the masters: no call waits while
 //     it pins the directory (`enter`).
+//  3. While the journal has entries, a batch is confirmed between any two requests for inodes. The
+//     masters count an inode as reserved until they have its creation, so only a batch makes room.
 
 package import Base
 import FileTree
@@ -92,6 +94,8 @@ package struct DelegatedTree: Sendable {
     /// The cell requires every change to be durable before the reply.
     package private(set) var isOff = false
     private var isReserving = false
+    /// The value of `told` at the last request for inodes.
+    private var lastReservation: UInt64?
     private var journal = ChangeJournal()
     /// The chunks that are being moved. A move follows the journal, so no dependency may begin.
     package var chunkMoves = 0
@@ -544,13 +548,14 @@ package struct DelegatedTree: Sendable {
 
     private var needsInodes: Bool {
         !isOff && !isReserving && tree.delegations.reservations.count < Self.fewInodes
+            && (journal.count == 0 || lastReservation != told)
     }
 
     /// The next journal batch or inode reservation. The caller must pass its outcome to `answered`.
     package mutating func nextRequest() -> Change? {
         guard session != .none else { return nil }
         if needsInodes {
-            isReserving = true
+            (isReserving, lastReservation) = (true, told)
             return .reserve(UInt32(Limits.reservedInodes - tree.delegations.reservations.count))
         }
         // The masters refuse this entry, and so expire the session and fence it (K16).
@@ -566,7 +571,7 @@ package struct DelegatedTree: Sendable {
         case (.reserve, .reserved(let reservation)):
             isReserving = false
             tree.take(reservation, for: session)
-            isOff = tree.delegations.reservations.count == 0
+            isOff = reservation.inodes.isEmpty && !journal.usesReservedInode
             // Later sets come with the space reservations, which account for the servers that this
             // client can reach.
             if !isPlacedByReports { sets = reservation.sets.map(\.configuration.set) }
