@@ -52,6 +52,14 @@ import Testing
         }
     }
 
+    @Test("Bursts of changes during a pause of the masters commit", .enabled(if: Scenario.isFull))
+    func bursts() throws {
+        try Cell.with(["-o", "writeback"]) { cell in
+            try cell.mountSecond()
+            print(try cell.check("journal.bursts").output)
+        }
+    }
+
     @Test("A stopped mount delays only the calls that need its directories")
     func stoppedHolder() throws {
         try Cell.with { cell in

@@ -1,8 +1,8 @@
-"""What remains of a killed mount's changes. JournalTests runs these cases."""
+"""The journal of a mount, across kills and pauses. JournalTests runs these cases."""
 
 import os
 
-from support import FIRST, SECOND
+from support import FIRST, SECOND, Call, outlast, stopped
 
 
 def write_until_killed():
@@ -45,3 +45,37 @@ def verify(output):
         content = open(f"{d}/{i}").read()
         assert (str(i) * 3000).startswith(content), i
         assert i not in synced or len(content) == len(str(i)) * 3000, i
+
+
+def bursts():
+    """While the masters pause, each burst ends within the journal's length, or goes beyond it."""
+
+    def write(name, dir_fd):
+        file = os.open(name, os.O_CREAT | os.O_WRONLY, dir_fd=dir_fd)
+        os.write(file, name.encode())
+        os.close(file)
+
+    def link(name, dir_fd):
+        os.symlink("target", name, dir_fd=dir_fd)
+
+    def rename(name, dir_fd):
+        os.mknod("new", dir_fd=dir_fd)
+        os.rename("new", name, src_dir_fd=dir_fd, dst_dir_fd=dir_fd)
+
+    for make in os.mknod, os.mkdir, link, rename, write:
+        for count in 3_000, 6_000:
+            burst(f"{make.__name__}-{count}", make, [str(number) for number in range(count)])
+
+
+def burst(name, make, names):
+    os.mkdir(f"{FIRST}/{name}")
+    directory, made = os.open(f"{FIRST}/{name}", os.O_RDONLY), []
+    make(names[0], dir_fd=directory)
+    with stopped("master-"):
+        call = Call(lambda: [made.append(make(each, dir_fd=directory)) for each in names[1:]])
+        outlast("a burst that fills the journal", 1.5)
+        print(name, "made", len(made), "during the pause", flush=True)
+    call.result()
+    Call(os.fsync, directory).result()
+    os.close(directory)
+    assert set(os.listdir(f"{SECOND}/{name}")) == set(names), name
